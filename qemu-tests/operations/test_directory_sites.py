@@ -41,6 +41,8 @@ def rights(home, *arguments):
 def assert_protected(home):
     logins = [home.run_json("bucket", "show", site).get("site_login") for site in SITES]
     assert logins == [LOGIN, None, {"groups": [], "exempt": []}]
+    listed = {row["name"]: row.get("site_login") for row in home.run_json("bucket", "list", "--details")["buckets"]}
+    assert [listed[site] for site in SITES] == logins
     # Without console.url, a site with a login answers 503.
     assert [home.visit(site)[0] for site in SITES] == [503, 401, 503]
 

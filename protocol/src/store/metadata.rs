@@ -17,6 +17,7 @@ mod error;
 mod footprint;
 pub mod identity;
 mod layout;
+mod lookup;
 mod notification;
 mod objects;
 mod pairing;
@@ -44,6 +45,7 @@ pub use footprint::Footprint;
 pub use layout::{
     ArrangementReport, LayoutEdit, LayoutReport, MovingReport, NodeShare, Role, StagedReport,
 };
+pub use lookup::{LOOKUPS_MAX, Lookup};
 pub use notification::{
     Destination, EVENT_QUEUE_MAX, EVENTS_PAGE_MAX, Event, EventId, EventKind, EventPattern,
     NOTIFICATION_RULES_MAX, Notification, NotificationRule, WEBHOOK_NAME_BYTES_MAX,

@@ -30,7 +30,7 @@ pub trait FromReply: Sized + 'static {
 }
 
 #[cold]
-fn unexpected_reply(call: &str) -> MetadataError {
+pub(super) fn unexpected_reply(call: &str) -> MetadataError {
     MetadataError::Unavailable(format!(
         "unexpected reply to {call}; check that this program and all nodes have the same release"
     ))

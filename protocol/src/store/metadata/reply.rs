@@ -360,6 +360,11 @@ replies!(
             /// Whether a better node has not installed it yet.
             awaits_download: bool,
         },
+        /// The replies to the first lookups of a batch.
+        Lookups {
+            /// In order; `None` in place of `NoSuchBucket` and `NoSuchUser`.
+            replies: Vec<Option<Reply>>,
+        },
     }
 );
 

@@ -619,7 +619,7 @@ requests!(
         },
         /// The sites that require a login. The text of each lists the existing groups that it
         /// admits, separated by commas. Until all members run release 0.4, this node's copy of the
-        /// registry answers. Read.
+        /// registry answers; `Unavailable` without a current copy. Read.
         #[reply(reply::Policies)]
         ListSiteLogins {
             /// The `next` of the previous page.
@@ -635,6 +635,13 @@ requests!(
             pending: Vec<String>,
             /// The nodes that are not downloading the applications that they have not installed.
             failed_nodes: Vec<NodeKey>,
+        },
+        /// Several reads of the registry. Answers at least the first; the caller sends the
+        /// unanswered ones again. Read.
+        #[reply(reply::Lookups)]
+        LookUp {
+            /// At most [`LOOKUPS_MAX`](super::LOOKUPS_MAX).
+            lookups: Vec<super::Lookup>,
         },
     }
 );

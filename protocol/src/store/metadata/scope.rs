@@ -5,7 +5,9 @@ mod monitor;
 mod self_service;
 
 use super::identity::FIRST_USER_PREFIX;
-use super::{Change, DELIVERY_DUTY, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry};
+use super::{
+    Change, DELIVERY_DUTY, Lookup, Operation, ROLE_PREFIX, UserChange, UserRead, VaultEntry,
+};
 use crate::accounts::TICKET_KEY;
 use crate::bucket_settings::SettingKind;
 use crate::functions::QUEUE;
@@ -149,6 +151,7 @@ impl Operation {
                 &[EVENTS]
             }
             Self::GetKeyPolicy { .. } | Self::ListKeys { .. } => &[KEYS, BACKUP],
+            Self::LookUp { lookups } => batch_scopes(lookups),
             Self::Change(change) => change.scopes(),
             Self::ReadUsers(read) => read.scopes(),
             Self::ChangeUsers(change) => change.scopes(),
@@ -177,6 +180,21 @@ impl Operation {
             | Self::MoveApplication { .. }
             | Self::RestartRolling => &[CLUSTER],
         }
+    }
+}
+
+/// Only commands and backups send batches. Their scope must include every lookup.
+fn batch_scopes(lookups: &[Lookup]) -> &'static [&'static str] {
+    let includes_all = |scope: &'static str| {
+        lookups
+            .iter()
+            .all(|one| one.to_operation().scopes().contains(&scope))
+    };
+    match [BUCKETS, KEYS, BACKUP].map(includes_all) {
+        [true, _, true] => &[BUCKETS, BACKUP],
+        [_, true, true] => &[KEYS, BACKUP],
+        [_, _, true] => &[BACKUP],
+        _ => &[],
     }
 }
 
@@ -358,6 +376,19 @@ mod tests {
         );
         let buckets = vec![bucket];
         check(Operation::GetTriggerStates { buckets }, &["functions"]);
+        let batch = |second| {
+            let kind = SettingKind::Website;
+            let lookups = vec![Lookup::GetBucketSetting { bucket, kind }, second];
+            Operation::LookUp { lookups }
+        };
+        let key = |access_key| Lookup::Authorize {
+            access_key,
+            bucket: None,
+        };
+        check(batch(key(None)), &["buckets", "backup", "self-service"]);
+        check(batch(key(Some("GK1".into()))), &["backup"]);
+        let name = members::IDENTITY_KEYS.into();
+        check(batch(Lookup::VaultEntry { name }), &[]);
         let name = "import/source".into();
         check(Operation::VaultEntry { name }, &["backup", "import"]);
         let name = TICKET_KEY.into();

@@ -438,7 +438,18 @@ impl MockNode {
 
     fn metadata(&self, call: Call) -> Option<Answer> {
         self.count();
-        let result = match call.operation {
+        self.answer_operation(call.operation)
+    }
+
+    fn answer_operation(&self, operation: Operation) -> Option<Answer> {
+        let result = match operation {
+            Operation::LookUp { lookups } => {
+                let answers = lookups
+                    .iter()
+                    .map(|one| self.answer_operation(one.to_operation()));
+                let replies = answers.map(|answer| answer?.result.ok()).collect();
+                Ok(Reply::Lookups { replies })
+            }
             Operation::ListKeys { after, .. } => Ok(self.list_keys(after.as_ref())),
             Operation::ListBuckets { after, .. } => Ok(self.list_buckets(after.as_ref())),
             Operation::Authorize { bucket, .. } => Ok(self.authorize(bucket.as_deref())),

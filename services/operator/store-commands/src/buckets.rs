@@ -470,11 +470,12 @@ pub(crate) async fn info(console: &Console, name: &str) -> Answer {
     insert(&mut fields, "public", is_public);
     if kinds.has(SettingKind::SitePassword) {
         insert(&mut fields, "site_password", true);
+        let login = protection::login(console, &bucket).await?;
+        crate::site_owners::describe_login(&mut fields, login);
     }
     let reserved = crate::reserved_names::read(console)
         .await
         .unwrap_or_default();
-    crate::site_owners::describe_login(console, &mut fields, &bucket, kinds).await?;
     crate::site_owners::describe(&mut fields, &reserved, &bucket, kinds);
     insert(&mut fields, "logged", !kinds.has(SettingKind::Unlogged));
     Ok(Report::Facts(fields))

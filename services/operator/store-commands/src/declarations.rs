@@ -1,23 +1,19 @@
 //! `declarations`: the operator's buckets, keys and groups for `export` and `plan`, in few calls.
 //! Each `declared` has the fields of its table in cluster.toml.
 
-use crate::access_keys::{all_keys, authorize, right_names};
-use crate::buckets::{listing, protection, sharing, website};
+use crate::access_keys::{all_keys, right_names};
+use crate::buckets::{functions, listing, protection, website};
 use crate::servers::Servers;
 use crate::status::Freshness;
-use crate::{domains, roles, users};
+use crate::{domains, lookups, roles, users};
 use command_syntax::{admin, admin_unaudited};
 use console::Console;
 use console::report::{Answer, CommandError, Report};
-use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::bucket_settings::SettingKind;
-use protocol::functions::BUCKET_PREFIX;
-use protocol::metadata::{AccessKey, Bucket, BucketUsage, Grantee, PAGE_MAX, StateDetail, request};
+use protocol::functions::{BUCKET_PREFIX, bucket_for};
+use protocol::metadata::{AccessKey, Bucket, Grantee, PAGE_MAX, Rights, StateDetail, request};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The number of buckets or keys whose settings are read at a time.
-const CONCURRENT_MAX: usize = 32;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -48,12 +44,7 @@ impl Command {
             Self::Accounts => accounts(console).await?,
             Self::Secrets => keys(console, true).await?,
             Self::Passwords { buckets } => {
-                let mut hashes = serde_json::Map::new();
-                for name in buckets {
-                    let hash = protection::password_hash(console, &name).await?;
-                    hashes.extend(hash.map(|hash| (name, hash.into())));
-                }
-                hashes.into()
+                json!(protection::password_hashes(console, buckets).await?)
             }
         }))
     }
@@ -64,96 +55,137 @@ async fn buckets(
     after: Option<String>,
     with_shares: bool,
 ) -> Result<Value, CommandError> {
-    let (page, next) = listing::page(console, None, after.clone(), PAGE_MAX).await?;
-    let of_users = page
+    let (page, next) = listing::page(console, None, after, PAGE_MAX).await?;
+    let (mut others, rest): (Vec<_>, Vec<_>) = page
+        .into_iter()
+        .partition(|one| one.owning_user().is_some());
+    let groups = match with_shares {
+        true => groups_in_use(console, &others).await?,
+        false => BTreeSet::new(),
+    };
+    let sources = rest
         .iter()
-        .filter(|one| with_shares && one.owning_user().is_some());
-    let of_users = BTreeSet::from_iter(of_users.map(|one| &one.name));
-    let mut groups = protection::admitted_groups(console, after, &of_users).await?;
-    let shared = stream::iter(of_users).map(|name| groups_with_share(console, name));
-    groups.extend(shared.buffered(CONCURRENT_MAX).try_concat().await?);
-    let (mut own, mut others) = (Vec::new(), Vec::new());
-    for bucket in page {
-        match bucket.owning_user().is_some() || is_system_bucket(console, &bucket.name).await? {
-            true => others.extend(bucket.aliases.into_iter().chain([bucket.name])),
-            false => own.push(bucket),
-        }
-    }
-    let own = listing::with_states(console, own, StateDetail::None).await?;
-    let rows = own
-        .iter()
-        .filter_map(|(one, state)| Some(bucket(console, one, state.as_ref()?.usage)));
-    let rows: BTreeMap<_, _> = stream::iter(rows)
-        .buffered(CONCURRENT_MAX)
-        .try_collect()
-        .await?;
+        .filter_map(|one| one.name.strip_prefix(BUCKET_PREFIX));
+    let sources = existing(console, sources.map(String::from).collect()).await?;
+    let (system, own): (Vec<_>, Vec<_>) = rest
+        .into_iter()
+        .partition(|one| is_system_bucket(&one.name, &sources));
+    others.extend(system);
+    let names = |one: Bucket| one.aliases.into_iter().chain([one.name]);
+    let others = Vec::from_iter(others.into_iter().flat_map(names));
+    let rows = rows(console, own).await?;
     Ok(json!({"buckets": rows, "others": others, "groups": groups, "next": next}))
 }
 
-async fn groups_with_share(console: &Console, bucket: &str) -> Result<Vec<String>, CommandError> {
-    let mut groups = Vec::new();
-    for (grantee, _) in sharing::shares(console, bucket).await? {
-        if let Grantee::Group(name) = grantee {
-            groups.push(name);
-        }
-    }
-    Ok(groups)
-}
-
-async fn is_system_bucket(console: &Console, name: &str) -> Result<bool, CommandError> {
-    if let Some(source) = name.strip_prefix(BUCKET_PREFIX) {
-        return Ok(authorize(console, None, Some(source))
-            .await?
-            .bucket
-            .is_some());
-    }
-    Ok(protocol::volumes::application_of(name).is_some()
-        || ["trousseau-images", protocol::volumes::SERVERS_BUCKET].contains(&name))
-}
-
-async fn bucket(
+/// The groups that have a share of one of these buckets, or may visit its site.
+async fn groups_in_use(
     console: &Console,
-    bucket: &Bucket,
-    usage: BucketUsage,
-) -> Result<(String, Value), CommandError> {
-    let documents = authorize(console, None, Some(&bucket.name))
-        .await?
-        .documents;
-    let site = website::to_json(console, bucket, documents.kinds).await?;
-    // Only S3 can set redirects.
-    let site = (site.get("routing_rules") == Some(&json!(0)))
-        .then(|| json!({"index": site.get("index"), "error": site.get("error")}));
+    buckets: &[Bucket],
+) -> Result<BTreeSet<String>, CommandError> {
+    let names = buckets.iter().map(|one| &one.name);
+    let (kinds, shared) = tokio::try_join!(
+        lookups::buckets(console, names, |found| found.documents.kinds),
+        shares(console, buckets, |all| Vec::from_iter(
+            split_shares(all).1.into_keys()
+        )),
+    )?;
+    let logins = protection::logins(console, buckets.iter().map(|one| one.id).zip(kinds)).await?;
+    let admitted = logins.into_values().map(|login| login.groups);
+    Ok(admitted.chain(shared).flatten().collect())
+}
+
+async fn shares<T: Default>(
+    console: &Console,
+    buckets: &[Bucket],
+    convert: impl Fn(Vec<(Grantee, Rights)>) -> T,
+) -> Result<Vec<T>, CommandError> {
+    let names = buckets.iter().map(|one| one.name.clone());
+    let requests = names.map(|bucket| request::ListShares { bucket });
+    lookups::read(console, requests, convert).await
+}
+
+/// The rights of users, and those of groups.
+fn split_shares(
+    shares: Vec<(Grantee, Rights)>,
+) -> (BTreeMap<String, Value>, BTreeMap<String, Value>) {
     let (mut users, mut groups) = (BTreeMap::new(), BTreeMap::new());
-    for (grantee, rights) in sharing::shares(console, &bucket.name).await? {
+    for (grantee, rights) in shares {
+        let rights = json!(right_names(rights));
         match grantee {
-            Grantee::User(name) => users.insert(name, right_names(rights)),
-            Grantee::Group(name) => groups.insert(name, right_names(rights)),
+            Grantee::User(name) => users.insert(name, rights),
+            Grantee::Group(name) => groups.insert(name, rights),
         };
     }
-    let is_protected = documents.kinds.has(SettingKind::SitePassword);
-    let login = match is_protected {
-        true => protection::login(console, bucket).await?,
-        false => None,
-    };
-    // A damaged setting counts as a password, as it does for visitors.
-    let password = (is_protected && login.is_none()).then(|| json!({"secret": ""}));
-    let (login, exempt) = login.map(|one| (one.groups, one.exempt)).unzip();
-    let declared = json!({
-        "login": login, "login_exempt": exempt.unwrap_or_default(), "password": password,
-        "max_size": usage.quota.bytes_max, "max_objects": usage.quota.objects_max,
-        "policy": documents.bucket_policy, "website": site, "domains": bucket.aliases,
-        "users": users, "groups": groups,
-    });
-    let has_data = usage.objects > 0
-        || bucket.versioned
-        || documents.kinds.has(SettingKind::Functions)
-        || crate::buckets::functions::programs_of(console, &bucket.name)
-            .await?
-            .is_some();
-    Ok((
-        bucket.name.clone(),
-        json!({"declared": declared, "has_data": has_data}),
-    ))
+    (users, groups)
+}
+
+/// Those of `names` that refer to a bucket.
+async fn existing(console: &Console, names: Vec<String>) -> Result<BTreeSet<String>, CommandError> {
+    let found = lookups::buckets(console, names.iter(), |found| found.bucket.is_some()).await?;
+    let names = names.into_iter().zip(found);
+    Ok(names
+        .filter_map(|(name, exists)| exists.then_some(name))
+        .collect())
+}
+
+/// A bucket for functions belongs to the system if its source is among `sources`.
+fn is_system_bucket(name: &str, sources: &BTreeSet<String>) -> bool {
+    if let Some(source) = name.strip_prefix(BUCKET_PREFIX) {
+        return sources.contains(source);
+    }
+    protocol::volumes::application_of(name).is_some()
+        || ["trousseau-images", protocol::volumes::SERVERS_BUCKET].contains(&name)
+}
+
+/// By name: the declaration of each bucket, and whether it has data.
+async fn rows(console: &Console, buckets: Vec<Bucket>) -> Result<Value, CommandError> {
+    let names = || buckets.iter().map(|one| one.name.as_str());
+    let (states, documents, shares, programs) = tokio::try_join!(
+        listing::with_states(console, buckets.clone(), StateDetail::None),
+        lookups::buckets(console, names(), |found| found.documents),
+        shares(console, &buckets, split_shares),
+        existing(console, names().map(bucket_for).collect()),
+    )?;
+    let ids = buckets.iter().map(|one| one.id);
+    let kinds = ids.zip(documents.iter().map(|one| one.kinds));
+    let (mut sites, mut logins) = tokio::try_join!(
+        lookups::settings(console, kinds.clone(), SettingKind::Website, declared_site),
+        protection::logins(console, kinds),
+    )?;
+    let (mut rows, details) = (serde_json::Map::new(), documents.into_iter().zip(shares));
+    for ((bucket, state), (documents, (users, groups))) in states.into_iter().zip(details) {
+        let Some(state) = state else { continue };
+        let (site, login) = (sites.remove(&bucket.id), logins.remove(&bucket.id));
+        let is_protected = documents.kinds.has(SettingKind::SitePassword);
+        // A damaged setting counts as a password, as it does for visitors.
+        let password = (is_protected && login.is_none()).then(|| json!({"secret": ""}));
+        let (login, exempt) = login.map(|one| (one.groups, one.exempt)).unzip();
+        let declared = json!({
+            "login": login, "login_exempt": exempt.unwrap_or_default(), "password": password,
+            "max_size": state.usage.quota.bytes_max, "max_objects": state.usage.quota.objects_max,
+            "policy": documents.bucket_policy, "website": site, "domains": bucket.aliases,
+            "users": users, "groups": groups,
+        });
+        let has_data = state.usage.objects > 0
+            || bucket.versioned
+            || documents.kinds.has(SettingKind::Functions)
+            || programs.contains(&bucket_for(&bucket.name))
+                && functions::programs_of(console, &bucket.name)
+                    .await?
+                    .is_some();
+        rows.insert(
+            bucket.name,
+            json!({"declared": declared, "has_data": has_data}),
+        );
+    }
+    Ok(rows.into())
+}
+
+/// `None` for a site with redirects, which only S3 can set.
+fn declared_site(document: &[u8]) -> Option<Value> {
+    let site = website::document_to_json(document);
+    (site.get("routing_rules") == Some(&json!(0)))
+        .then(|| json!({"index": site.get("index"), "error": site.get("error")}))
 }
 
 async fn accounts(console: &Console) -> Result<Value, CommandError> {
@@ -194,18 +226,27 @@ async fn keys(console: &Console, as_secrets: bool) -> Result<Value, CommandError
     let (roles, mut all) = (roles::all(console).await?, serde_json::Map::new());
     let mut keys = all_keys(console).await?;
     keys.retain(|(key, _)| !is_system_key(key));
-    let reads = stream::iter(&keys).map(|(key, _)| authorize(console, Some(&key.access_key), None));
-    let details: Vec<_> = reads.buffered(CONCURRENT_MAX).try_collect().await?;
-    for ((key, rights), found) in keys.into_iter().zip(details) {
+    let reads = keys.iter().map(|(key, _)| request::Authorize {
+        access_key: Some(key.access_key.clone()),
+        bucket: None,
+    });
+    let details = lookups::read(console, reads, |found| {
+        (
+            found.key.map(|key| key.secret_key),
+            found.documents.key_policy,
+        )
+    })
+    .await?;
+    for ((key, rights), (secret, policy)) in keys.into_iter().zip(details) {
         let rights = rights
             .into_iter()
             .map(|(bucket, rights)| (bucket, right_names(rights)));
         let value = match as_secrets {
-            true => json!(found.key.map(|key| key.secret_key)),
+            true => json!(secret),
             false => json!({
                 "access_key": key.access_key, "root": key.root, "create_buckets": key.create_buckets && !key.root,
                 "role": roles.get(&key.access_key).map(|role| role.as_str()),
-                "policy": found.documents.key_policy,
+                "policy": policy,
                 "buckets": BTreeMap::from_iter(rights.filter(|(_, words)| !words.is_empty())),
             }),
         };

@@ -37,6 +37,7 @@ mod key_uses;
 mod kms;
 mod layout;
 mod leaving;
+mod lookups;
 mod maintenance;
 pub mod monitoring;
 pub mod offline;

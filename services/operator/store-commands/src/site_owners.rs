@@ -13,6 +13,7 @@ use protocol::membership::MemberState;
 use protocol::metadata::{Bucket, request};
 use protocol::release;
 use protocol::reserved_names::{Holder, ReservedNames};
+use protocol::site_login::SiteLogin;
 use serde_json::{Value, json};
 
 #[derive(clap::Args)]
@@ -120,19 +121,11 @@ async fn serves_visitors(
 }
 
 /// Adds to a bucket's JSON the login of its site, if it has one in place of a password.
-pub(crate) async fn describe_login(
-    console: &ReadOnlyConsole,
-    fields: &mut Value,
-    bucket: &Bucket,
-    kinds: SettingKinds,
-) -> Result<(), CommandError> {
-    if kinds.has(SettingKind::SitePassword)
-        && let Some(login) = buckets::protection::login(console, bucket).await?
-    {
+pub(crate) fn describe_login(fields: &mut Value, login: Option<SiteLogin>) {
+    if let Some(login) = login {
         insert(fields, "site_password", false);
         insert(fields, "site_login", json!(login));
     }
-    Ok(())
 }
 
 /// Adds to a bucket's JSON which application has its name, and whether a node of release 0.3 may

@@ -63,6 +63,13 @@ impl Operation {
             Self::VaultEntry { name } | Self::ListVault { prefix: name, .. } => {
                 is_below(name, &OWNED) || is_below(name, &WRITTEN) || is_below(name, &READ)
             }
+            // No reply in the scope `buckets` has a secret that would have to be removed.
+            Self::LookUp { lookups } => {
+                self.scopes().contains(&super::BUCKETS)
+                    && lookups
+                        .iter()
+                        .all(|one| one.to_operation().is_self_service())
+            }
             Self::Change(change) => includes(change),
             _ => false,
         }

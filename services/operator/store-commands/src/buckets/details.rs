@@ -1,21 +1,20 @@
 //! `bucket list --details`: one page of buckets, with everything that the web console's list shows.
 
-use super::{listing, public, to_json};
-use crate::access_keys::authorize;
+use super::{listing, protection, to_json};
+use crate::lookups;
 use command_syntax::number;
 use console::report::{Answer, CommandError, Report, insert};
 use console::{Caller, Console};
-use futures_util::future::try_join_all;
-use protocol::bucket_settings::SettingKind;
-use protocol::metadata::{Bucket, BucketState, PAGE_MAX, StateDetail};
+use protocol::bucket_settings::{SettingKind, SettingKinds};
+use protocol::metadata::{Authorization, Bucket, BucketState, PAGE_MAX, StateDetail};
 use protocol::reserved_names::ReservedNames;
+use protocol::site_login::SiteLogin;
 use s3_wire::hosts::is_public;
+use s3_wire::policy::{Policy, PolicyOwner};
 use serde_json::{Value, json};
 
 const LIMIT_DEFAULT: u32 = 100;
 const LIMIT_MAX: u32 = 500;
-/// The number of buckets whose settings are read at a time.
-const CONCURRENT_MAX: usize = 32;
 const COLUMNS: &[&str] = &[
     "name",
     "objects",
@@ -48,12 +47,18 @@ pub(super) async fn list(console: &Console, caller: &Caller, options: Options) -
     let reserved = crate::reserved_names::read(console)
         .await
         .unwrap_or_default();
+    let names = page.iter().map(|(bucket, _)| &bucket.name);
+    let settings = lookups::buckets(console, names, |found| {
+        (found.documents.kinds, has_public_policy(found))
+    })
+    .await?;
+    let ids = page.iter().map(|(bucket, _)| bucket.id);
+    let kinds = settings.iter().map(|(kinds, _)| *kinds);
+    let mut logins = protection::logins(console, ids.zip(kinds)).await?;
     let mut rows = Vec::new();
-    for chunk in page.chunks(CONCURRENT_MAX) {
-        let reads = chunk
-            .iter()
-            .map(|(bucket, state)| row(console, bucket, state.as_ref(), &reserved));
-        rows.extend(try_join_all(reads).await?);
+    for ((bucket, state), settings) in page.iter().zip(settings) {
+        let login = logins.remove(&bucket.id);
+        rows.push(row(bucket, state.as_ref(), settings, login, &reserved));
     }
     let more = Vec::from_iter(next.iter().map(|name| format!("For more: --after {name}")));
     let fields = json!({"buckets": rows, "next": next});
@@ -96,16 +101,21 @@ fn names(bucket: &Bucket) -> impl Iterator<Item = &String> {
     std::iter::once(&bucket.name).chain(&bucket.aliases)
 }
 
-async fn row(
-    console: &Console,
+fn has_public_policy(found: Authorization) -> bool {
+    let (Some(bucket), Some(text)) = (found.bucket, found.documents.bucket_policy) else {
+        return false;
+    };
+    Policy::parse(text.as_bytes(), PolicyOwner::Bucket(&bucket.name))
+        .is_ok_and(|policy| policy.is_public())
+}
+
+fn row(
     bucket: &Bucket,
     state: Option<&BucketState>,
+    (kinds, has_public_policy): (SettingKinds, bool),
+    login: Option<SiteLogin>,
     reserved: &ReservedNames,
-) -> Result<Value, CommandError> {
-    let kinds = authorize(console, None, Some(&bucket.name))
-        .await?
-        .documents
-        .kinds;
+) -> Value {
     let is_site = kinds.has(SettingKind::Website) || kinds.has(SettingKind::Site);
     let site_url = is_site.then(|| crate::web_console::site_url(&bucket.name));
     let domains = Vec::from_iter(
@@ -119,11 +129,7 @@ async fn row(
         "changed_ms",
         state.and_then(|state| state.changed_ms),
     );
-    insert(
-        &mut row,
-        "public",
-        public::is_public(console, bucket, kinds).await?,
-    );
+    insert(&mut row, "public", has_public_policy);
     insert(&mut row, "versioned", bucket.versioned);
     insert(&mut row, "site", is_site);
     insert(&mut row, "site_url", site_url.flatten());
@@ -134,7 +140,7 @@ async fn row(
         kinds.has(SettingKind::SitePassword),
     );
     insert(&mut row, "functions", kinds.has(SettingKind::Functions));
-    crate::site_owners::describe_login(console, &mut row, bucket, kinds).await?;
+    crate::site_owners::describe_login(&mut row, login);
     crate::site_owners::describe(&mut row, reserved, bucket, kinds);
-    Ok(row)
+    row
 }

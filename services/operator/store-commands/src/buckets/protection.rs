@@ -1,13 +1,15 @@
 //! Reads and sets the password or the login of a bucket's site.
 
-use super::{change, find, settings};
+use super::{change, find};
+use crate::lookups;
 use console::report::{Answer, CommandError, done};
 use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::SettingKind::SitePassword;
-use protocol::metadata::{Bucket, PolicyHolder, request};
+use protocol::bucket_settings::SettingKinds;
+use protocol::metadata::{Bucket, BucketId, request};
 use protocol::site_login::SiteLogin;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use stored_sites::Password;
 
 #[derive(clap::ValueEnum, Clone, Copy)]
@@ -80,37 +82,28 @@ pub(crate) async fn login(
     Ok(document.as_deref().and_then(SiteLogin::from_setting))
 }
 
-/// The groups that may visit one of `sites`, which are buckets of the page after `after`.
-pub(crate) async fn admitted_groups(
-    console: &ReadOnlyConsole,
-    mut after: Option<String>,
-    sites: &BTreeSet<&String>,
-) -> Result<BTreeSet<String>, CommandError> {
-    let mut groups = BTreeSet::new();
-    while after.as_ref() < sites.last().copied() {
-        let request = request::ListSiteLogins {
-            after: after.map(PolicyHolder::Bucket),
-        };
-        let page = console.read(request).await?;
-        for (holder, admitted) in page.policies {
-            if matches!(&holder, PolicyHolder::Bucket(name) if sites.contains(name)) {
-                groups.extend(admitted.split_terminator(',').map(String::from));
-            }
-        }
-        let Some(PolicyHolder::Bucket(next)) = page.next else {
-            break;
-        };
-        after = Some(next);
-    }
-    Ok(groups)
+/// Like [`login`], for many sites.
+pub(crate) async fn logins(
+    console: &Console,
+    sites: impl Iterator<Item = (BucketId, SettingKinds)>,
+) -> Result<BTreeMap<BucketId, SiteLogin>, CommandError> {
+    lookups::settings(console, sites, SitePassword, SiteLogin::from_setting).await
 }
 
-/// The hash of a site's password; `None` if it has none, or a damaged one.
-pub(crate) async fn password_hash(
-    console: &ReadOnlyConsole,
-    name: &str,
-) -> Result<Option<String>, CommandError> {
-    let (bucket, kinds) = find(console, name).await?;
-    let document = settings::get(console, &bucket, kinds, SitePassword).await?;
-    Ok(document.and_then(|one| Some(Password::parse(&one)?.to_text())))
+/// The hashes of these sites' passwords by name, except for damaged ones.
+pub(crate) async fn password_hashes(
+    console: &Console,
+    names: Vec<String>,
+) -> Result<BTreeMap<String, String>, CommandError> {
+    let sites = lookups::buckets(console, names.iter(), |found| {
+        Some((found.bucket?.id, found.documents.kinds))
+    })
+    .await?;
+    let parse = |document: &[u8]| Some(Password::parse(document)?.to_text());
+    let existing = sites.iter().flatten().copied();
+    let mut hashes = lookups::settings(console, existing, SitePassword, parse).await?;
+    let sites = names.into_iter().zip(sites);
+    Ok(sites
+        .filter_map(|(name, site)| Some((name, hashes.remove(&site?.0)?)))
+        .collect())
 }

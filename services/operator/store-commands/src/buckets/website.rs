@@ -76,10 +76,12 @@ pub(crate) async fn to_json(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<Value, CommandError> {
-    let Some(document) = get(console, bucket, kinds, SettingKind::Website).await? else {
-        return Ok(Value::Null);
-    };
-    Ok(match WebsiteConfiguration::parse(&document) {
+    let document = get(console, bucket, kinds, SettingKind::Website).await?;
+    Ok(document.as_deref().map_or(Value::Null, document_to_json))
+}
+
+pub(crate) fn document_to_json(document: &[u8]) -> Value {
+    match WebsiteConfiguration::parse(document) {
         Ok(WebsiteConfiguration::RedirectAll { host, .. }) => json!({"redirects_to": host}),
         Ok(WebsiteConfiguration::Pages {
             index,
@@ -87,5 +89,5 @@ pub(crate) async fn to_json(
             rules,
         }) => json!({"index": index, "error": error, "routing_rules": rules.len()}),
         Err(error) => json!({"damaged": error.message}),
-    })
+    }
 }

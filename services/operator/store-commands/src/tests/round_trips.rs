@@ -51,6 +51,23 @@ fn bucket_details_have_the_last_change_of_the_batched_read() {
 }
 
 #[test]
+fn calls_for_a_page_do_not_grow_with_its_buckets() {
+    run(async {
+        let mock = MockNode::new();
+        let (console, mut counts) = (console(&mock), Vec::new());
+        for bucket in ["music", "photos"] {
+            text(&console, &["bucket", "create", bucket]).await;
+            mock.call_count.set(0);
+            json(&console, &["bucket", "list", "--details"]).await;
+            let page = json(&console, &["declarations", "buckets", "--shares"]).await;
+            assert!(page["buckets"][bucket].is_object());
+            counts.push(mock.call_count.get());
+        }
+        assert_eq!(counts[0], counts[1]);
+    });
+}
+
+#[test]
 fn explain_looks_up_keys_concurrently() {
     run(async {
         let mock = MockNode::new();

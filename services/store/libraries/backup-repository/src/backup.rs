@@ -16,14 +16,15 @@ use objects::{Progress, copy_objects};
 use plan::{Planned, plan};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::{
-    Authorize, GetBucketSetting, GetKeyPolicy, GetNotification, KmsKeys, ListVault, NoteBackup,
+    self, Authorize, GetBucketSetting, GetNotification, KmsKeys, ListVault, NoteBackup,
     SnapshotParts,
 };
 use protocol::metadata::{
-    AccessKey, Bucket, BucketId, MetadataError, Notification, Part, RESERVED_NAMES_PREFIX,
-    Snapshot, VaultEntry, reply,
+    Bucket, BucketId, MetadataError, Notification, Part, RESERVED_NAMES_PREFIX, Snapshot,
+    VaultEntry, reply,
 };
 use s3_wire::dates;
+use std::convert::identity;
 use std::time::Duration;
 
 /// The result of a backup.
@@ -131,7 +132,8 @@ async fn copy_all(
     )
     .await?;
     // Snapshots contain no settings, so read those before the copying, which can take hours.
-    let mut copies = concurrently(planned.iter().map(|one| settings(node, one))).await?;
+    let mut copies = concurrently(planned.iter().map(|one| empty_copy(node, one))).await?;
+    add_settings(node, &mut copies).await?;
     let bookmarks = copy_objects(node, repository, &planned, &mut copies, progress).await?;
     if bookmarks.iter().any(Option::is_some) {
         repository.finish()?;
@@ -150,15 +152,21 @@ async fn copy_all(
 }
 
 async fn keys(node: &Node) -> Result<Vec<KeyCopy>> {
-    let keys = node.keys().await?.into_iter();
-    let copies = keys.map(async |(key, rights)| {
-        Ok(KeyCopy {
-            policy: policy(node, &key).await?,
-            key: with_secret(node, key).await?,
+    let keys = node.keys().await?;
+    let reads = keys.iter().map(|(key, _)| Authorize {
+        access_key: Some(key.access_key.clone()),
+        bucket: None,
+    });
+    let details = node.look_up(reads, identity).await?;
+    let copies = keys.into_iter().zip(details).map(|((_, rights), found)| {
+        let found = found?;
+        Some(KeyCopy {
+            policy: found.documents.key_policy.map(String::into_bytes),
+            key: found.key?,
             rights,
         })
     });
-    concurrently(copies).await
+    copies.map(|copy| copy.ok_or_else(unexpected)).collect()
 }
 
 /// Fetches the vault entries with this prefix, including their secrets.
@@ -187,26 +195,14 @@ pub(crate) async fn vault(node: &Node, prefix: &str) -> Result<Vec<VaultEntry>> 
         ];
         let names = entries.iter().map(|entry| &entry.name);
         let kept = names.filter(|name| !skipped.iter().any(|prefix| name.starts_with(prefix)));
-        let found = concurrently(kept.map(|name| node.vault_entry(name))).await?;
-        copies.extend(found.into_iter().flatten());
+        let reads = kept.map(|name| request::VaultEntry { name: name.clone() });
+        let found = node.look_up(reads, identity).await?;
+        copies.extend(found.into_iter().flatten().flatten());
         after = next;
         if after.is_none() {
             return Ok(copies);
         }
     }
-}
-
-async fn with_secret(node: &Node, key: AccessKey) -> Result<AccessKey> {
-    let operation = Authorize {
-        access_key: Some(key.access_key),
-        bucket: None,
-    };
-    node.get(operation).await?.key.ok_or_else(unexpected)
-}
-
-async fn policy(node: &Node, key: &AccessKey) -> Result<Option<Vec<u8>>> {
-    let access_key = key.access_key.clone();
-    node.get(GetKeyPolicy { access_key }).await
 }
 
 /// The parts of an object, page by page.
@@ -244,38 +240,43 @@ async fn notification(node: &Node, bucket: BucketId) -> Result<Notification> {
     }
 }
 
-async fn settings(node: &Node, Planned { bucket, state, .. }: &Planned) -> Result<BucketCopy> {
-    let id = bucket.id;
-    let notification = match state.may_notify {
-        true => notification(node, id).await?,
-        false => Notification::default(),
-    };
-    let mut settings = Vec::new();
-    // Reads only the settings that exist: a leader of an earlier release may not support every
-    // kind.
-    let lookup = Authorize {
+/// Reads only the settings that exist: a leader of an earlier release may not support every kind.
+async fn add_settings(node: &Node, copies: &mut [BucketCopy]) -> Result<()> {
+    let reads = copies.iter().map(|copy| Authorize {
         access_key: None,
-        bucket: Some(bucket.name.clone()),
-    };
-    let kinds = node.get(lookup).await?.documents.kinds;
+        bucket: Some(copy.bucket.name.clone()),
+    });
+    let kinds = node.look_up(reads, |found| found.documents.kinds).await?;
     // A restored bucket has no origin records for its keys, so it cannot continue an import.
-    let is_kept = |kind: &&SettingKind| kinds.has(**kind) && **kind != SettingKind::ReadThrough;
-    for kind in SettingKind::ALL.iter().filter(is_kept) {
-        let setting = GetBucketSetting {
-            bucket: id,
-            kind: *kind,
-        };
-        if let Some(document) = node.get(setting).await? {
-            settings.push((kind.number(), document));
+    let is_kept = |kind: &SettingKind| *kind != SettingKind::ReadThrough;
+    for kind in SettingKind::ALL.iter().copied().filter(is_kept) {
+        let all = copies.iter_mut().zip(&kinds);
+        let chosen =
+            Vec::from_iter(all.filter_map(|(copy, &kinds)| kinds?.has(kind).then_some(copy)));
+        let ids = chosen.iter().map(|copy| copy.bucket.id);
+        let reads = ids.map(|bucket| GetBucketSetting { bucket, kind });
+        let documents = node.look_up(reads, identity).await?;
+        for (copy, document) in chosen.into_iter().zip(documents) {
+            let setting = document.flatten().map(|one| (kind.number(), one));
+            copy.settings.extend(setting);
         }
     }
+    Ok(())
+}
+
+/// The record of a bucket, without its settings and objects.
+async fn empty_copy(node: &Node, Planned { bucket, state, .. }: &Planned) -> Result<BucketCopy> {
+    let notification = match state.may_notify {
+        true => notification(node, bucket.id).await?,
+        false => Notification::default(),
+    };
     Ok(BucketCopy {
         bucket: bucket.clone(),
         versioning: state.versioning,
         lock: state.lock,
         quota: state.usage.quota,
         notification,
-        settings,
+        settings: Vec::new(),
         versions: 0,
         bytes: 0,
         chunks: Vec::new(),

@@ -11,8 +11,9 @@ use protocol::metadata::request::{
     self, Authorize, GetBucketStates, ListBuckets, ListKeys, PutVaultEntry, SnapshotVersions,
 };
 use protocol::metadata::{
-    AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, Metadata, MetadataError,
-    PAGE_MAX, Reply, Request, Rights, StateDetail, StoredVersion, VaultEntry, VaultSecret, reply,
+    AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, LOOKUPS_MAX, Lookup, Metadata,
+    MetadataError, PAGE_MAX, Reply, Request, Rights, StateDetail, StoredVersion, VaultEntry,
+    VaultSecret, reply,
 };
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
@@ -32,6 +33,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const READ_FAILURES_MAX: u64 = 40;
 /// The number of small calls that are in flight at a time.
 pub(crate) const CALLS_MAX: usize = 64;
+/// The same for batches of lookups.
+const BATCHES_MAX: usize = 4;
 /// The listing of keys may have cut off a list of rights that is this long.
 const CUT_RIGHTS_MIN: usize = 500;
 /// The prefix of the vault entries that are specific to this cluster and are not backed up.
@@ -63,7 +66,8 @@ pub struct Node {
     metadata: Client<Metadata>,
     blocks: Client<Blocks>,
     read_failures: Cell<u64>,
-    is_before_0_4: Cell<bool>,
+    /// `None` if the node's release is unknown.
+    is_before_0_4: Cell<Option<bool>>,
     /// Dropping this channel closes both connections.
     _access: Option<AsyncChannel>,
 }
@@ -97,7 +101,7 @@ impl Node {
             metadata,
             blocks,
             read_failures: Cell::new(0),
-            is_before_0_4: Cell::new(false),
+            is_before_0_4: Cell::new(Some(false)),
             _access: None,
         }
     }
@@ -123,7 +127,7 @@ impl Node {
             metadata: Client::new(metadata).map_err(with_context(SERVICE))?,
             blocks: Client::new(blocks).map_err(with_context(SERVICE))?,
             read_failures: Cell::new(0),
-            is_before_0_4: Cell::new(false),
+            is_before_0_4: Cell::new(None),
             _access: Some(access),
         })
     }
@@ -137,13 +141,13 @@ impl Node {
             detail: StateDetail::None,
         });
         let is_closed = second.metadata.call(&call, &[]).await.is_err();
-        self.is_before_0_4.set(is_closed);
+        self.is_before_0_4.set(Some(is_closed));
         Ok(())
     }
 
     /// The result of [`Node::detect_release`]; false without it.
     pub(crate) fn is_before_0_4(&self) -> bool {
-        self.is_before_0_4.get()
+        self.is_before_0_4.get() == Some(true)
     }
 
     /// Calls metadata, and retries while it is unavailable. The request must be idempotent.
@@ -186,6 +190,38 @@ impl Node {
         self.try_get(request)
             .await?
             .map_err(with_context("the node"))
+    }
+
+    /// Reads rows of the registry, in batches if the node is known to support them. Returns the
+    /// converted replies in order; `None` for a bucket or user that was just deleted.
+    pub(crate) async fn look_up<R: Request + Into<Lookup>, T>(
+        &self,
+        requests: impl Iterator<Item = R>,
+        convert: impl Fn(R::Reply) -> T,
+    ) -> Result<Vec<Option<T>>> {
+        let convert = &convert;
+        if self.is_before_0_4.get() != Some(false) {
+            let reads = requests.map(|request| async move {
+                let entry = Lookup::entry(self.try_get(request).await?);
+                Ok(entry.map_err(with_context("the node"))?.map(convert))
+            });
+            return concurrently(reads).await;
+        }
+        let lookups = Vec::from_iter(requests.map(Into::<Lookup>::into));
+        let batches = lookups.chunks(LOOKUPS_MAX).map(|mut pending| async move {
+            let mut found = Vec::new();
+            while !pending.is_empty() {
+                let lookups = pending.to_vec();
+                let batch = self.get(request::LookUp { lookups }).await?;
+                let replies = batch.unpack::<R>(&mut pending).map_err(|_| unexpected())?;
+                found.extend(replies.into_iter().map(|reply| reply.map(convert)));
+            }
+            Ok::<_, Failure>(found)
+        });
+        stream::iter(batches)
+            .buffered(BATCHES_MAX)
+            .try_concat()
+            .await
     }
 
     /// All buckets, ordered by name.
@@ -278,15 +314,16 @@ impl Node {
     }
 
     async fn all_rights(&self, access_key: &str) -> Result<Vec<(String, Rights)>> {
-        let buckets = self.buckets_of(Some(access_key)).await?.into_iter();
-        let rights = buckets.map(async |Bucket { name, .. }| {
-            let lookup = Authorize {
-                access_key: Some(access_key.into()),
-                bucket: Some(name.clone()),
-            };
-            Ok((name, self.get(lookup).await?.rights))
+        let buckets = self.buckets_of(Some(access_key)).await?;
+        let reads = buckets.iter().map(|bucket| Authorize {
+            access_key: Some(access_key.into()),
+            bucket: Some(bucket.name.clone()),
         });
-        concurrently(rights).await
+        let rights = self.look_up(reads, |found| found.rights).await?;
+        let all = buckets.into_iter().zip(rights);
+        Ok(all
+            .filter_map(|(bucket, rights)| Some((bucket.name, rights?)))
+            .collect())
     }
 
     /// Fetches a vault entry, including its secret.
@@ -337,7 +374,10 @@ impl Node {
                 next: None,
                 recheck,
             };
-            let bytes = match self.call_blocks(call).await? {
+            let result = self.blocks.call(&call, &[]).await;
+            // The pipe of a file in memory must stay open during the read.
+            let (reply, mut descriptors) = result.map_err(with_context("block-store"))?;
+            let bytes = match (reply, descriptors.pop().map(File::from)) {
                 (Ok(BlockAnswer::Bytes(bytes)), _) => Ok(bytes),
                 (Ok(BlockAnswer::File { length }), Some(file)) => {
                     read_exactly(file, length as usize).map_err(|error| error.to_string())

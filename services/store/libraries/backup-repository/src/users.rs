@@ -2,14 +2,14 @@
 
 use crate::Result;
 use crate::files::{decode, encode};
-use crate::node::{Node, OWN_ENTRIES, concurrently};
+use crate::node::{Node, OWN_ENTRIES};
 use protocol::metadata::request::{ExportUser, ListGroups, ListShares, ListUsers};
 use protocol::metadata::{
-    Bucket, Grantee, Group, MetadataError, PAGE_MAX, Rights, User, UserBackup, VaultEntry,
-    VaultSecret, reply,
+    Bucket, Grantee, Group, PAGE_MAX, Rights, User, UserBackup, VaultEntry, VaultSecret, reply,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::convert::identity;
 
 /// Users with their login data and keys, groups, and their rights. The owner of a bucket is in the
 /// bucket's own record.
@@ -66,15 +66,9 @@ pub(crate) async fn copy(
 ) -> Result<UserCopies> {
     let mut copies = UserCopies::default();
     let users = list(node).await?.into_iter();
-    for user in concurrently(users.map(|user| node.try_get(ExportUser { user: user.name }))).await?
-    {
-        match user {
-            Err(MetadataError::NoSuchUser) => {}
-            user => copies
-                .users
-                .push(*user.map_err(crate::with_context("users"))?),
-        }
-    }
+    let reads = users.map(|user| ExportUser { user: user.name });
+    let users = node.look_up(reads, |user| *user).await?;
+    copies.users = users.into_iter().flatten().collect();
     let groups = node.get(ListGroups).await?;
     vault.push(VaultEntry {
         name: groups_entry(),
@@ -88,13 +82,9 @@ pub(crate) async fn copy(
         return Ok(copies);
     }
     let names = buckets.iter().map(|bucket| bucket.name.clone());
-    let reads = names.map(|bucket| node.try_get(ListShares { bucket }));
-    for (Bucket { name, .. }, shares) in buckets.iter().zip(concurrently(reads).await?) {
-        let shares = match shares {
-            Err(MetadataError::NoSuchBucket) => continue,
-            shares => shares.map_err(crate::with_context("shares"))?,
-        };
-        if !shares.is_empty() {
+    let reads = names.map(|bucket| ListShares { bucket });
+    for (Bucket { name, .. }, shares) in buckets.iter().zip(node.look_up(reads, identity).await?) {
+        if let Some(shares) = shares.filter(|shares| !shares.is_empty()) {
             copies.shares.insert(name.clone(), shares);
         }
     }

@@ -13,10 +13,10 @@ use protocol::metadata::{
     ACCESS_LIST, ACCESS_LIST_BYTES_MAX, AccessKey, AttributeChange, BLOCKS_MAX, Change, Checksum,
     Content, DUTY_BYTES_MAX, EVENTS_PAGE_MAX, Encryption, EventKind, HEADERS_BYTES_MAX,
     INLINE_BYTES_MAX, INLINE_RECORD_BYTES_MAX, INVITATION_MS_MAX, INVITATION_MS_MIN, KEY_BYTES_MAX,
-    KEY_USES_PAGE_MAX, KMS_CONTEXT_BYTES_MAX, KeySource, MetadataError, NOTE_BYTES_MAX,
-    NOTIFICATION_RULES_MAX, NewObject, Notification, Operation, PAGE_MAX, PARTS_MAX, Part,
-    Precondition, SNAPSHOT_KEYS_MAX, TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX, TAGS_MAX,
-    TOKEN_BYTES_MAX, USER_BUCKETS_MAX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX,
+    KEY_USES_PAGE_MAX, KMS_CONTEXT_BYTES_MAX, KeySource, LOOKUPS_MAX, MetadataError,
+    NOTE_BYTES_MAX, NOTIFICATION_RULES_MAX, NewObject, Notification, Operation, PAGE_MAX,
+    PARTS_MAX, Part, Precondition, SNAPSHOT_KEYS_MAX, TAG_NAME_BYTES_MAX, TAG_VALUE_BYTES_MAX,
+    TAGS_MAX, TOKEN_BYTES_MAX, USER_BUCKETS_MAX, VAULT_NAME_BYTES_MAX, VAULT_SECRET_BYTES_MAX,
     VAULT_VALUE_BYTES_MAX, VaultEntry, VaultSecret, Versioning, is_snapshot_name, is_webhook_name,
 };
 
@@ -67,6 +67,7 @@ pub fn check(operation: &Operation) -> Result<(), MetadataError> {
         Operation::GetBucketStates { buckets, .. } | Operation::GetTriggerStates { buckets } => {
             bound(buckets.len() <= PAGE_MAX as usize, "number of buckets")
         }
+        Operation::LookUp { lookups } => bound(lookups.len() <= LOOKUPS_MAX, "number of lookups"),
         Operation::SnapshotKeys { keys, .. } => {
             bound(keys.len() <= SNAPSHOT_KEYS_MAX, "number of keys")?;
             keys.iter().try_for_each(|key| object_key(key))

@@ -77,7 +77,7 @@ pub use listing::{PageBudget, common_prefix};
 pub use locks::is_protected;
 pub use notifications::next_events;
 pub use policy_listing::policies;
-pub use reads::{is_scanning_read, read};
+pub use reads::{batch_reply, is_scanning_read, read};
 pub use registry::{
     BucketInShard, bucket_name, buckets_after, buckets_in_shard, find_bucket, is_versioned,
     missing_keys, next_bucket, registered, revision, usage, volume_hash_keys,

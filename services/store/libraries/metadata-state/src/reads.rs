@@ -6,7 +6,8 @@ use super::{
     notifications, objects, policy_listing, registry, restoring, roster, settings, upload_listing,
     upload_quota, uploads, usage, users, vault, version_listing,
 };
-use protocol::metadata::{Operation, Reply, UserRead};
+use protocol::metadata::{Lookup, Operation, Reply, UserRead};
+use protocol::wire;
 
 /// Whether a read scans many rows, or the tombstones of removed ones. Such a read must not run on a
 /// thread where it would block other calls.
@@ -27,6 +28,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListVault { .. }
             | Operation::ListNonSitePolicies { .. }
             | Operation::ListSiteLogins { .. }
+            | Operation::LookUp { .. }
             | Operation::ReadUsers(
                 UserRead::ListUsers { .. }
                     | UserRead::ListGroups
@@ -198,6 +200,28 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             Ok(policy_listing::site_logins(rows, after.as_ref())?)
         }
         Operation::GetTotals { .. } => Ok(Reply::Totals(Some(bucket_states::totals(rows)?))),
+        Operation::LookUp { lookups } => {
+            let outcomes = lookups.iter().map(|one| read(rows, &one.to_operation()));
+            batch_reply(outcomes.map_while(Result::transpose))?
+        }
         _ => return Ok(None),
     }))
+}
+
+/// The reply to [`Operation::LookUp`]: the first outcome, and as many others as fit a message.
+pub fn batch_reply<E>(outcomes: impl Iterator<Item = Result<Outcome, E>>) -> Result<Outcome, E> {
+    let (mut replies, mut encoded) = (Vec::new(), Vec::new());
+    for outcome in outcomes {
+        let entry = match Lookup::entry(outcome?) {
+            Ok(entry) => entry,
+            Err(error) => return Ok(Err(error)),
+        };
+        let fits =
+            wire::append(&entry, &mut encoded).is_ok() && encoded.len() <= listing::PAGE_BYTES_MAX;
+        if !fits && !replies.is_empty() {
+            break;
+        }
+        replies.push(entry);
+    }
+    Ok(Ok(Reply::Lookups { replies }))
 }

@@ -9,7 +9,8 @@ use protocol::metadata::request::{
     GetBucketStates, GetLastChange, GetTotals, GetTriggerStates, GetUsage, GetVersioning,
 };
 use protocol::metadata::{
-    BucketId, BucketState, MetadataError, Operation, Reply, StateDetail, Totals, TriggerState,
+    BucketId, BucketState, Call, Lookup, MetadataError, Operation, Reply, StateDetail, Totals,
+    TriggerState,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -127,6 +128,19 @@ impl Service {
             totals.include(part.ok_or_else(|| refused("a node of an earlier release has joined"))?);
         }
         Ok(totals)
+    }
+
+    /// Answers the first lookups of [`Operation::LookUp`] with the calls of releases before 0.4.
+    pub(super) async fn look_up_singly(
+        &self,
+        scope: &str,
+        lookups: &[Lookup],
+    ) -> Result<Reply, MetadataError> {
+        let first = lookups.iter().take(SINGLE_READS_MAX);
+        let calls =
+            first.map(|one| Box::pin(self.answer_in(scope, Call::from(one.to_operation()))));
+        let answers = join_all(calls).await.into_iter();
+        metadata_state::batch_reply::<MetadataError>(answers.map(|answer| Ok(answer.result)))?
     }
 
     /// Answers [`Operation::GetBucketStates`] with the calls of releases before 0.4.

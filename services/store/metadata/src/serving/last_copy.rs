@@ -58,8 +58,7 @@ impl Service {
         let rows = self.proposer.registry().rows();
         let read = rows.spawn_read(move |rows| metadata_raft::read(rows, &operation));
         let mut reply = read.await?.ok_or_else(|| refused("not a read"))??;
-        metadata_state::hide_expired_keys(&mut reply, || self.proposer.now_ms())?;
-        self.keyring.reveal(&mut reply)?;
+        self.finish_registry_read(&mut reply)?;
         Ok(reply)
     }
 }

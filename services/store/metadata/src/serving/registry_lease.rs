@@ -135,6 +135,9 @@ impl RegistryLease {
     /// backup times do not raise the revision, so the copy may not have one that this node has just
     /// forwarded, or one that removes a right.
     pub(crate) fn covers(&self, read: &Operation) -> bool {
+        if let Operation::LookUp { lookups } = read {
+            return self.is_held() && lookups.iter().all(|one| self.covers(&one.to_operation()));
+        }
         if decides_access(read) {
             return false;
         }

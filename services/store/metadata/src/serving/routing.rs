@@ -61,7 +61,7 @@ impl Service {
         if is_read_of_release_0_4(&call.operation)
             && !self.proposer.wait_for_support(release::V0_4).await
         {
-            let outcome = Box::pin(self.answer_before_release_0_4(&call.operation)).await;
+            let outcome = Box::pin(self.answer_before_release_0_4(scope, &call.operation)).await;
             return Ok(self.answer_with(outcome));
         }
         if let Some(substitute) = substitute_for_release_0_3(&call.operation)
@@ -148,6 +148,7 @@ impl Service {
     /// The answer to a read of release 0.4 while a member may not support it.
     async fn answer_before_release_0_4(
         &self,
+        scope: &str,
         operation: &Operation,
     ) -> Result<Reply, MetadataError> {
         match operation {
@@ -156,11 +157,8 @@ impl Service {
             )),
             Operation::GetTriggerStates { .. } => Ok(Reply::TriggerStates(None)),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
-            // A gateway has no copy and lists nothing, but no login can be set beside an old node.
-            Operation::ListSiteLogins { .. }
-                if self.registry_lease.is_held()
-                    || self.proposer.has_member_before(release::V0_4) =>
-            {
+            Operation::LookUp { lookups } => self.look_up_singly(scope, lookups).await,
+            Operation::ListSiteLogins { .. } if self.registry_lease.is_held() => {
                 Ok(self.read_last_copy(operation.clone()).await?)
             }
             _ => {
@@ -506,6 +504,7 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
             | Operation::GetTriggerStates { .. }
             | Operation::GetTotals { .. }
             | Operation::ListSiteLogins { .. }
+            | Operation::LookUp { .. }
             | Operation::GetDestination { .. }
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }

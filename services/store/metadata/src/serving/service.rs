@@ -85,8 +85,11 @@ impl Serve<Metadata> for Service {
     ) -> (Answer, Vec<OwnedFd>) {
         let may_read_login = super::site_logins::may_read_login(scope, &call.operation);
         let finish = async |mut answer: Answer| {
-            if may_read_login {
-                Box::pin(self.hide_deleted_groups(&mut answer)).await;
+            if may_read_login
+                && let Ok(reply) = &mut answer.result
+                && let Err(error) = Box::pin(self.hide_deleted_groups(reply)).await
+            {
+                answer.result = Err(error);
             }
             (answer, Vec::new())
         };
@@ -477,12 +480,17 @@ impl Service {
         };
         match shard {
             ReadTarget::Bucket(bucket) => self.keyring.unwrap(bucket, &mut reply)?,
-            ReadTarget::Registry => {
-                metadata_state::hide_expired_keys(&mut reply, || self.proposer.now_ms())?;
-                self.keyring.reveal(&mut reply)?;
-            }
+            ReadTarget::Registry => self.finish_registry_read(&mut reply)?,
         }
         Ok(reply)
+    }
+
+    /// Hides expired keys, and decrypts the secrets of vault entries.
+    pub(super) fn finish_registry_read(&self, reply: &mut Reply) -> Result<(), MetadataError> {
+        reply.parts_mut().try_for_each(|reply| {
+            metadata_state::hide_expired_keys(reply, || self.proposer.now_ms())?;
+            self.keyring.reveal(reply)
+        })
     }
 
     /// Commits a change to objects or uploads.
@@ -612,6 +620,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::GetBucketSetting { .. }
         | Operation::ListNonSitePolicies { .. }
         | Operation::ListSiteLogins { .. }
+        | Operation::LookUp { .. }
         | Operation::ListBuckets { .. } => Some(ReadTarget::Registry),
         Operation::GetObject { bucket, .. }
         | Operation::GetPart { bucket, .. }

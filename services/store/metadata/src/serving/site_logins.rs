@@ -3,14 +3,20 @@
 use crate::serving::service::Service;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::request::ListGroups;
-use protocol::metadata::{Answer, Change, MetadataError, Operation, Reply, scope};
+use protocol::metadata::{Change, MetadataError, Operation, Reply, scope};
 use protocol::release;
 use protocol::site_login::SiteLogin;
 
 /// Whether the answer needs [`Service::hide_deleted_groups`]. A backup copies the stored form.
 pub(super) fn may_read_login(scope: &str, operation: &Operation) -> bool {
-    matches!(operation, Operation::GetBucketSetting { kind, .. } if *kind == SettingKind::SitePassword)
-        && scope != scope::BACKUP
+    match operation {
+        _ if scope == scope::BACKUP => false,
+        Operation::GetBucketSetting { kind, .. } => *kind == SettingKind::SitePassword,
+        Operation::LookUp { lookups } => lookups
+            .iter()
+            .any(|one| may_read_login(scope, &one.to_operation())),
+        _ => false,
+    }
 }
 
 impl Service {
@@ -52,15 +58,24 @@ impl Service {
         Ok(())
     }
 
-    /// If `answer` is a login, removes the groups that were deleted since it was set.
-    pub(super) async fn hide_deleted_groups(&self, answer: &mut Answer) {
-        if let Ok(Reply::Setting(Some(document))) = &answer.result
-            && SiteLogin::from_setting(document).is_some()
-        {
-            answer.result = self.request(ListGroups).await.map(|existing| {
-                let login = SiteLogin::without_deleted_groups(document, &existing);
-                Reply::Setting(Some(login.unwrap_or_default().to_setting(&existing)))
-            });
+    /// Removes from each login in `reply` the groups that were deleted since it was set.
+    pub(super) async fn hide_deleted_groups(&self, reply: &mut Reply) -> Result<(), MetadataError> {
+        let mut logins = Vec::new();
+        for part in reply.parts_mut() {
+            if let Reply::Setting(Some(document)) = part
+                && SiteLogin::from_setting(document).is_some()
+            {
+                logins.push(document);
+            }
         }
+        if logins.is_empty() {
+            return Ok(());
+        }
+        let existing = self.request(ListGroups).await?;
+        for document in logins {
+            let login = SiteLogin::without_deleted_groups(document, &existing);
+            *document = login.unwrap_or_default().to_setting(&existing);
+        }
+        Ok(())
     }
 }

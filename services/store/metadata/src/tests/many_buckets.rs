@@ -1,12 +1,13 @@
 //! Calls that concern several buckets: their usage, and a bucket with its programs.
 
 use super::*;
+use protocol::bucket_settings::SettingKind;
 use protocol::functions::PROGRAMS_QUOTA;
 use protocol::metadata::request::{
     AddAlias, CreateUpload, DeleteBucket, GetBucketStates, GetFootprint, GetLastChange, GetTotals,
     GetTriggerStates, ListBuckets, SetQuota, StartJournal,
 };
-use protocol::metadata::{BucketState, Footprint, StateDetail, Totals};
+use protocol::metadata::{BucketState, Footprint, Lookup, StateDetail, Totals};
 
 const LIST: ListBuckets = ListBuckets {
     access_key: None,
@@ -74,6 +75,40 @@ fn usage_of_all_buckets_takes_one_round_trip() {
                 began.elapsed()
             );
         }
+    });
+}
+
+#[test]
+fn gateway_reads_settings_in_bounded_batches() {
+    World::run(1, 2, |world| async move {
+        world.create_cluster(3).await;
+        world.join("n4", "zone-4", 0).await;
+        let (bucket, kind) = (world.bucket("n1", "blog").await, SettingKind::Tagging);
+        let document = Some(vec![b'x'; 50_000]);
+        let set = request::SetBucketSetting {
+            name: "blog".into(),
+            bucket,
+            kind,
+            document: document.clone(),
+        };
+        world.call("n1", set).await.unwrap();
+        let read = async |lookup: Lookup| {
+            let lookups = vec![lookup; 100];
+            world.get("n4", request::LookUp { lookups }).await.replies
+        };
+        let service = world.node("n4").parts.service.clone();
+        for (release, answered) in [(release::V0_4, 100), (release::V0_3, 16)] {
+            service.proposer.peer_links().assume_release(release);
+            let large = read(Lookup::GetBucketSetting { bucket, kind }).await;
+            assert_eq!(large, vec![Some(Reply::Setting(document.clone())); 2]);
+            let bucket = "missing".into();
+            assert_eq!(
+                read(Lookup::ListShares { bucket }).await,
+                vec![None; answered]
+            );
+        }
+        let logins = world.call("n4", request::ListSiteLogins { after: None });
+        assert!(matches!(logins.await, Err(MetadataError::Unavailable(_))));
     });
 }
 
