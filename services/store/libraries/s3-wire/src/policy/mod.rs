@@ -269,9 +269,8 @@ impl Statement {
     }
 
     fn matches_action(&self, action: &str) -> bool {
-        let action = action.to_ascii_lowercase();
         let mut patterns = self.actions.patterns.iter();
-        let found = patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), &action));
+        let found = patterns.any(|pattern| pattern::matches_ignoring_case(pattern, action));
         found != self.actions.negated
     }
 

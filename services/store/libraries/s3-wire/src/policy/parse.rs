@@ -4,7 +4,7 @@
 
 use super::actions::{ACTIONS, ResourceType};
 use super::conditions::{Condition, check_variable};
-use super::pattern::{matches, variables};
+use super::pattern::{matches, matches_ignoring_case, variables};
 use super::{
     ARN, Matcher, POLICY_BYTES_MAX, Policy, PolicyOwner, Principals, Statement, malformed,
 };
@@ -142,10 +142,9 @@ pub(super) fn string_list(value: &Value, name: &str) -> Result<Vec<String>, S3Er
 
 /// The resource types of the actions that a pattern matches.
 pub(super) fn resource_types(pattern: &str) -> impl Iterator<Item = ResourceType> {
-    let pattern = pattern.to_ascii_lowercase();
     ACTIONS
         .iter()
-        .filter(move |(name, _)| matches(&pattern, &name.to_ascii_lowercase()))
+        .filter(move |(name, _)| matches_ignoring_case(pattern, name))
         .map(|(_, on)| *on)
 }
 

@@ -5,7 +5,43 @@
 
 /// Whether `pattern` matches the whole `text`. Runs in O(pattern length × text length).
 pub fn matches(pattern: &str, text: &str) -> bool {
-    Pattern::literal(pattern).matches(text)
+    tokens_match(pattern.chars().map(Pattern::token), text.chars())
+}
+
+/// Like [`matches`], for the names of actions, in which case does not matter.
+pub(super) fn matches_ignoring_case(pattern: &str, text: &str) -> bool {
+    let lower = |character: char| character.to_ascii_lowercase();
+    let tokens = pattern.chars().map(lower).map(Pattern::token);
+    tokens_match(tokens, text.chars().map(lower))
+}
+
+/// Allocates nothing, because parsing a policy compares each of its actions with all known ones.
+fn tokens_match(
+    mut tokens: impl Iterator<Item = Token> + Clone,
+    mut text: impl Iterator<Item = char> + Clone,
+) -> bool {
+    // What follows the last `*`, and the text that this `*` has not matched so far.
+    let mut after_star = None;
+    loop {
+        let token = tokens.next();
+        if token == Some(Token::Any) {
+            after_star = Some((tokens.clone(), text.clone()));
+            continue;
+        }
+        match (token, text.next()) {
+            (None, None) => return true,
+            (Some(Token::One), Some(_)) => continue,
+            (Some(Token::Character(expected)), Some(found)) if expected == found => continue,
+            _ => {}
+        }
+        let Some((following, unmatched)) = &mut after_star else {
+            return false;
+        };
+        if unmatched.next().is_none() {
+            return false;
+        }
+        (tokens, text) = (following.clone(), unmatched.clone());
+    }
 }
 
 /// A pattern with its variables replaced.
@@ -20,11 +56,6 @@ enum Token {
 }
 
 impl Pattern {
-    /// A pattern without variables.
-    pub(super) fn literal(text: &str) -> Self {
-        Self(text.chars().map(Self::token).collect())
-    }
-
     /// Replaces the variables with the results of `value`. Returns `None` if a variable has no
     /// value; then nothing matches. Wildcards in values match only themselves.
     pub(super) fn with_variables(
@@ -56,36 +87,7 @@ impl Pattern {
 
     /// See [`matches`].
     pub(super) fn matches(&self, text: &str) -> bool {
-        let text: Vec<char> = text.chars().collect();
-        let (mut at, mut in_text) = (0, 0);
-        // The position after the last `*`, and how much text that `*` has matched so far.
-        let mut star: Option<(usize, usize)> = None;
-        loop {
-            match (self.0.get(at), text.get(in_text)) {
-                (Some(Token::Any), _) => {
-                    star = Some((at, in_text));
-                    at += 1;
-                    continue;
-                }
-                (Some(Token::One), Some(_)) => {
-                    (at, in_text) = (at + 1, in_text + 1);
-                    continue;
-                }
-                (Some(Token::Character(expected)), Some(found)) if expected == found => {
-                    (at, in_text) = (at + 1, in_text + 1);
-                    continue;
-                }
-                (None, None) => return true,
-                _ => {}
-            }
-            match star {
-                Some((star_at, star_end)) if star_end < text.len() => {
-                    star = Some((star_at, star_end + 1));
-                    (at, in_text) = (star_at + 1, star_end + 1);
-                }
-                _ => return false,
-            }
-        }
+        tokens_match(self.0.iter().copied(), text.chars())
     }
 }
 
@@ -189,6 +191,7 @@ mod tests {
         fn matching_agrees_with_a_simple_implementation(pattern in "[ab*?]{0,10}", text in "[ab]{0,12}") {
             let (p, t): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
             prop_assert_eq!(matches(&pattern, &text), matches_slowly(&p, &t));
+            prop_assert_eq!(matches_ignoring_case(&pattern.replace('a', "A"), &text.replace('b', "B")), matches_slowly(&p, &t));
         }
     }
 }
