@@ -4,7 +4,7 @@ use super::SharedOptions;
 use crate::control::connect_for_backup;
 use crate::output::{Error, print};
 use crate::progress::ProgressLine;
-use crate::running_node::{field, query};
+use crate::running_node::field;
 use crate::{local_s3, old_stores, text_file};
 use bucket_import::{Arguments, Host, KeyList, Mode, Report};
 use clap::{ArgGroup, Args};
@@ -93,11 +93,11 @@ impl Options {
         let data = shared.data.as_path();
         let socket = connect_for_backup(data)?;
         let _lock = old_stores::lock_import(data)?;
-        let status = query(data, &["status"])?;
+        let node = local_s3::describe_node(data)?;
         let host = LocalNode {
             data,
-            endpoint: local_s3::endpoint(&status)?,
-            status,
+            endpoint: local_s3::endpoint(&node)?,
+            node,
             seconds: Cell::new(0),
             progress: ProgressLine::new(LOG_INTERVAL),
         };
@@ -120,8 +120,8 @@ impl Options {
 
 struct LocalNode<'a> {
     data: &'a Path,
-    /// The output of `status`.
-    status: Value,
+    /// See [`local_s3::describe_node`].
+    node: Value,
     endpoint: String,
     seconds: Cell<u64>,
     progress: ProgressLine,
@@ -129,11 +129,11 @@ struct LocalNode<'a> {
 
 impl Host for LocalNode<'_> {
     fn name(&self) -> &str {
-        field(&self.status, "node")
+        field(&self.node, "node")
     }
 
     fn s3(&self) -> (String, String) {
-        (self.endpoint.clone(), field(&self.status, "region").into())
+        (self.endpoint.clone(), field(&self.node, "region").into())
     }
 
     fn source(&self) -> s3_client::Result<(Account, String)> {

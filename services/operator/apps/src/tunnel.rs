@@ -72,7 +72,7 @@ impl Node {
                 context::serve_backup(stream, &control::connect_for_backup(data)?)
             }
             Target::S3 => {
-                let find = || local_s3::endpoint(&query(data, &["status"])?);
+                let find = || local_s3::endpoint(&local_s3::describe_node(data)?);
                 context::serve_s3(stream, &self.s3_url.get_or_init(find).clone()?)
             }
             Target::Command => {

@@ -28,6 +28,11 @@ pub async fn node(console: &ReadOnlyConsole) -> Result<Node, CommandError> {
     }
 }
 
+/// The URL of the node's S3 listener.
+pub fn s3_url(node: &Node) -> String {
+    format!("http://{}", node.s3)
+}
+
 /// All processes of the node, with their descriptors, from the kernel.
 pub(crate) async fn processes(console: &ReadOnlyConsole) -> Result<Vec<Process>, CommandError> {
     list_processes(console, true).await
@@ -169,7 +174,7 @@ pub(crate) async fn status(console: &ReadOnlyConsole) -> Result<(Node, Value), C
         memory_kb += row.get("memory_kb").and_then(Value::as_u64).unwrap_or(0);
     }
     let mut fields = json!({
-        "node": node.name, "zone": node.zone, "s3": format!("http://{}", node.s3), "region": node.region, "version": node.version,
+        "node": node.name, "zone": node.zone, "s3": s3_url(&node), "region": node.region, "version": node.version,
         "kernel": node.kernel, "uptime_ms": node.uptime_ms, "ready": node.ready && not_ready.is_empty(), "not_ready": not_ready,
         "memory_kb": memory_kb, "limits_missing": node.missing, "services": rows,
     });

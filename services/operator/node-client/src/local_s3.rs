@@ -10,15 +10,15 @@ use std::path::Path;
 /// The endpoint, and its root key.
 pub struct LocalS3<'a> {
     data: &'a Path,
-    status: Value,
+    node: Value,
     key: Value,
 }
 
 impl<'a> LocalS3<'a> {
     /// Asks the node that runs in `data`.
     pub fn open(data: &'a Path) -> Result<Self, String> {
-        let (status, key) = (query(data, &["status"])?, query(data, &["first-key"])?);
-        Ok(Self { data, status, key })
+        let (node, key) = (describe_node(data)?, query(data, &["first-key"])?);
+        Ok(Self { data, node, key })
     }
 
     /// Like [`LocalS3::bucket`], but fails if a user owns the bucket.
@@ -45,11 +45,11 @@ impl<'a> LocalS3<'a> {
     }
 
     fn client(&self, path: &str) -> Result<Bucket, String> {
-        let endpoint = endpoint(&self.status)?;
+        let endpoint = endpoint(&self.node)?;
         Ok(Bucket::with(path, |name| match name {
             "AWS_ENDPOINT_URL" => Some(endpoint.clone()),
             "NO_PROXY" => Some("*".into()),
-            "AWS_REGION" => Some(field(&self.status, "region").into()),
+            "AWS_REGION" => Some(field(&self.node, "region").into()),
             "AWS_ACCESS_KEY_ID" => Some(field(&self.key, "access_key").into()),
             "AWS_SECRET_ACCESS_KEY" => Some(field(&self.key, "secret_key").into()),
             _ => None,
@@ -57,12 +57,18 @@ impl<'a> LocalS3<'a> {
     }
 }
 
-/// The URL that this process uses to reach the S3 endpoint that `status` reports.
-pub fn endpoint(status: &Value) -> Result<String, String> {
+/// The fields `node`, `s3` and `region` of `status`, without its checks of all nodes and policies.
+pub fn describe_node(data: &Path) -> Result<Value, String> {
+    // Release 0.3 does not have the first command.
+    query(data, &["s3-endpoint"]).or_else(|_| query(data, &["status"]))
+}
+
+/// The URL that this process uses to reach the S3 endpoint that [`describe_node`] reports.
+pub fn endpoint(node: &Value) -> Result<String, String> {
     if context::is_selected() {
         return context::forward_s3()
             .map_err(|error| format!("cannot forward a port to S3: {error}"));
     }
-    let endpoint = field(status, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
+    let endpoint = field(node, "s3").replace("//0.0.0.0:", "//127.0.0.1:");
     Ok(endpoint.replace("//[::]:", "//127.0.0.1:"))
 }

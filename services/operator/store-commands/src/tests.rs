@@ -158,6 +158,19 @@ fn assigned_node_is_trusted() {
 }
 
 #[test]
+fn s3_endpoint_has_the_fields_of_status_and_needs_no_metadata() {
+    run(async {
+        let mock = MockNode::new();
+        let status = json(&console(&mock), &["status"]).await;
+        mock.missing.replace(Some("metadata"));
+        let found = json(&console(&mock), &["s3-endpoint"]).await;
+        for name in ["node", "s3", "region"] {
+            assert_eq!(found[name], status[name].as_str().unwrap());
+        }
+    });
+}
+
+#[test]
 fn first_key_is_the_same_each_time() {
     run(async {
         let mock = MockNode::new();

@@ -1,6 +1,6 @@
 //! The bucket of a site, on this node or at an S3 endpoint.
 
-use crate::local_s3::LocalS3;
+use crate::local_s3::{LocalS3, describe_node};
 use crate::output::notice;
 use crate::running_node::{enable_web, field, query};
 use clap::Args;
@@ -89,7 +89,7 @@ impl Target {
             let create = || bucket.request(Method::PUT, "", &[]);
             return Ok(bucket.0.is_missing()?.then(create).transpose()?.is_some());
         }
-        query(data, &["status"])?; // fails if the node is not running
+        describe_node(data)?; // fails if the node is not running
         let is_missing = query(data, &["bucket", "info", &self.site]).is_err();
         let create = || query(data, &["bucket", "create", &self.site]);
         Ok(is_missing.then(create).transpose()?.is_some())
