@@ -1,10 +1,9 @@
 //! The addresses at which a member may accept connections. They are only hints: the member
 //! authenticates with its key, whichever address is used.
 
-use super::address_change::may_replace;
 use protocol::addresses::is_public_address;
 use protocol::paths::ADDRESSES_MAX;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 /// The addresses of one member, the most recently confirmed one first.
 #[derive(Default)]
@@ -23,12 +22,6 @@ impl Candidates {
         self.0.insert(0, address);
         self.0.truncate(ADDRESSES_MAX);
         is_new
-    }
-
-    /// Whether `ip` is unknown, and may replace a known address.
-    pub(super) fn is_change(&self, ip: IpAddr) -> bool {
-        let known = || self.0.iter().map(SocketAddr::ip);
-        known().all(|old| old != ip) && known().any(|old| may_replace(ip, old))
     }
 
     /// The addresses, in a stable order that confirmations do not affect.

@@ -136,7 +136,7 @@ mod tests {
             peer.add_outgoing(old);
             peer.add_incoming(link(2, at(5)));
             assert!(peer.finish_test(identity.key(), at(5)).is_none());
-            peer.finish_test(identity.key(), at(7));
+            assert_eq!(peer.finish_test(identity.key(), at(7)).is_none(), is_kept);
             assert_eq!(peer.direct().is_some(), is_kept);
             assert_eq!(peer.links().count(), 1 + usize::from(is_kept));
         }

@@ -4,8 +4,7 @@
 //! Each node tries to keep an outgoing link to every member. So an outgoing link proves that a
 //! direct connection works, and an incoming link proves that the member can connect back.
 
-use super::address_change::TestedLinks;
-use super::candidates::Candidates;
+use super::address_change::{SeenAddresses, TestedLinks};
 use super::link::{Link, PING_INTERVAL};
 use super::peer::Peer;
 use super::session::Session;
@@ -37,7 +36,7 @@ pub(crate) struct Links {
     bound: SocketAddr,
     own_addresses: Vec<SocketAddr>,
     /// The addresses at which neighbours have seen this node.
-    reported_addresses: Candidates,
+    reported_addresses: SeenAddresses,
     /// The node through which this one has joined.
     inviter: Option<Contact>,
     peers: BTreeMap<NodeKey, Peer>,
@@ -57,7 +56,7 @@ impl Links {
         Self {
             bound,
             own_addresses: Vec::new(),
-            reported_addresses: Candidates::default(),
+            reported_addresses: SeenAddresses::default(),
             inviter: None,
             peers: BTreeMap::new(),
             topology: Topology {
@@ -212,12 +211,11 @@ impl Links {
     }
 
     fn learn_own(&mut self, address: SocketAddr, now: Instant) {
-        if self.reported_addresses.is_change(address.ip()) {
+        if self.reported_addresses.record(address.ip()) {
             for peer in self.peers.values_mut() {
                 peer.test_links(address.ip(), now);
             }
         }
-        self.reported_addresses.learn(address);
     }
 
     /// See [`Peer::ping_public`].

@@ -1,13 +1,14 @@
 //! The link state of another member: its addresses, its open links, and the time of the next
 //! connection attempt.
 
-use super::address_change::{LinkTest, TestedLinks};
+use super::address_change::{LinkTest, SeenAddresses, TestedLinks};
 use super::candidates::{Candidates, rank};
 use super::link::Link;
 use protocol::addresses::is_public_address;
 use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, Neighbour, View};
 use protocol::paths::ADDRESSES_MAX;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 const INCOMING_MAX: usize = ADDRESSES_MAX + 2;
 /// The maximum number of link tests in progress: one for each end and address family.
 const TESTS_MAX: usize = 4;
+/// How long a failed link counts for a test. By then, TCP has closed the other connections itself.
+const LOSS_TTL: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 pub(super) struct Peer {
@@ -36,7 +39,10 @@ pub(super) struct Peer {
     incoming: Vec<Link>,
     /// The last attempt to open a link, and the delay after it.
     last_attempt: Option<(Instant, Duration)>,
+    seen: SeenAddresses,
     tests: Vec<LinkTest>,
+    /// When the last link with each remote address has failed.
+    losses: BTreeMap<IpAddr, Instant>,
 }
 
 impl Peer {
@@ -107,16 +113,20 @@ impl Peer {
 
     /// Learns an address at which another member has seen this one.
     pub(super) fn learn_reported(&mut self, address: SocketAddr, now: Instant) {
-        if self.candidates.is_change(address.ip()) {
-            self.test_links(address.ip(), now);
-        }
+        self.observe(address.ip(), now);
         self.learn([address]);
+    }
+
+    /// Tests the links if the member appears at a new address.
+    fn observe(&mut self, ip: IpAddr, now: Instant) {
+        if self.seen.record(ip) {
+            self.test_links(ip, now);
+        }
     }
 
     /// Pings the links that may be dead now that one of the two nodes has `new_address`.
     pub(super) fn test_links(&mut self, new_address: IpAddr, now: Instant) {
-        let is_pending = self.tests.iter().any(|one| one.new_address == new_address);
-        if is_pending || self.tests.len() >= TESTS_MAX || !is_public_address(new_address) {
+        if self.tests.len() >= TESTS_MAX {
             return;
         }
         let round_trip = self.links().map(|link| link.round_trip).max();
@@ -131,24 +141,41 @@ impl Peer {
         self.tests.iter().map(|test| test.until).min()
     }
 
-    /// Ends one test that is due, and closes the links that have not responded.
+    /// Ends one test that is due, and closes the links that have not responded. There is a result
+    /// only if a link was lost.
     pub(super) fn finish_test(&mut self, member: NodeKey, now: Instant) -> Option<TestedLinks> {
         let due = self.tests.iter().position(|test| test.until <= now)?;
         let test = self.tests.remove(due);
-        for links in [&mut self.outgoing, &mut self.incoming] {
-            links.retain(|one| one.last_received >= test.started || !test.covers(one.remote.ip()));
-        }
-        self.retry_soon();
+        self.retain_links(now, |one| {
+            one.last_received >= test.started || !test.covers(one.remote.ip())
+        });
         let working = self.links().map(|link| (link.remote.ip(), link.opened));
-        Some(TestedLinks {
+        (!self.losses.is_empty()).then(|| TestedLinks {
             member,
             test,
+            lost: self.losses.keys().copied().collect(),
             working: working.collect(),
         })
     }
 
+    /// Closes the links that do not work, and returns whether there were any.
+    fn retain_links(&mut self, now: Instant, mut works: impl FnMut(&mut Link) -> bool) -> bool {
+        let before = self.links().count();
+        self.losses.retain(|_, at| now < *at + LOSS_TTL);
+        for links in [&mut self.outgoing, &mut self.incoming] {
+            let lost = links.extract_if(.., |link| !works(link));
+            self.losses.extend(lost.map(|link| (link.remote.ip(), now)));
+        }
+        let has_failed = self.links().count() < before;
+        if has_failed {
+            self.retry_soon();
+        }
+        has_failed
+    }
+
     /// Keeps the link unless there is a link to a better address in the same family.
     pub(super) fn add_outgoing(&mut self, new: Link) {
+        self.observe(new.remote.ip(), new.opened);
         if self.would_improve(new.remote) {
             self.outgoing
                 .retain(|link| link.remote.is_ipv4() != new.remote.is_ipv4());
@@ -158,9 +185,7 @@ impl Peer {
     }
 
     pub(super) fn add_incoming(&mut self, link: Link) {
-        if self.links().all(|old| old.remote.ip() != link.remote.ip()) {
-            self.test_links(link.remote.ip(), link.opened);
-        }
+        self.observe(link.remote.ip(), link.opened);
         if self.incoming.len() >= INCOMING_MAX {
             self.incoming.remove(0);
         }
@@ -192,14 +217,9 @@ impl Peer {
 
     /// Reads all links, and closes those that have failed. Also returns whether any has failed.
     pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
-        let (mut messages, before) = (Vec::new(), self.links().count());
-        for links in [&mut self.outgoing, &mut self.incoming] {
-            links.retain_mut(|link| link.receive(now).map(|new| messages.extend(new)).is_ok());
-        }
-        let has_failed = self.links().count() < before;
-        if has_failed {
-            self.retry_soon();
-        }
+        let mut messages = Vec::new();
+        let read = |link: &mut Link| link.receive(now).map(|new| messages.extend(new)).is_ok();
+        let has_failed = self.retain_links(now, read);
         (messages, has_failed)
     }
 
