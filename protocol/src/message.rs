@@ -159,7 +159,9 @@ fn coded(parts: &[Part]) -> Coded<'_> {
 }
 
 /// postcard does not limit recursion, so a peer could otherwise overflow the stack.
-fn limit_depth<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<T, D::Error> {
+pub(crate) fn limit_depth<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    input: D,
+) -> Result<T, D::Error> {
     thread_local!(static DEPTH: Cell<usize> = const { Cell::new(0) });
     let depth = DEPTH.get();
     if depth == DEPTH_MAX {

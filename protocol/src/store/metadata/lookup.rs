@@ -85,3 +85,22 @@ impl Reply {
         batch.into_iter().flatten().flatten().chain(single)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deeply_nested_batches_are_refused() {
+        let wrap = |inner, _| {
+            Some(Reply::Lookups {
+                replies: vec![inner],
+            })
+        };
+        for (depth, is_accepted) in [(1, true), (100, false)] {
+            let bytes = postcard::to_stdvec(&(0..depth).fold(None, wrap));
+            let decoded = bytes.map(|bytes| postcard::from_bytes::<Option<Reply>>(&bytes).is_ok());
+            assert_eq!(decoded, Ok(is_accepted));
+        }
+    }
+}

@@ -363,6 +363,7 @@ replies!(
         /// The replies to the first lookups of a batch.
         Lookups {
             /// In order; `None` in place of `NoSuchBucket` and `NoSuchUser`.
+            #[serde(deserialize_with = "crate::message::limit_depth")]
             replies: Vec<Option<Reply>>,
         },
     }
