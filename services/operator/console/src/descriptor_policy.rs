@@ -44,8 +44,12 @@ pub(crate) fn is_declared(
     match (number, link_target) {
         (0 | 1, "/dev/null") => true,
         (2, pipe) if !manifest.on_demand => pipe.starts_with("pipe:"),
-        // A server's init process uses pipes to splice connections and capture output.
-        (_, pipe) if pipe.starts_with("pipe:") => manifest.tree.is_some(),
+        // A server's init process uses pipes to splice connections and capture output. On a full
+        // node, a pipe comes with each block in memory.
+        (_, pipe) if pipe.starts_with("pipe:") => {
+            manifest.tree.is_some() || handles_blocks(manifest)
+        }
+        (_, "/memfd:block (deleted)") => handles_blocks(manifest),
         (_, socket) if socket.starts_with("socket:") => {
             let end = process.sockets.iter().find(|(at, _)| *at == number);
             end.is_some_and(|(_, end)| may_have_peer(policy, known, manifest, number, end))
@@ -89,11 +93,16 @@ fn is_supervisor(name: &str) -> bool {
 /// Whether a process may hold open files: it has its own directory, receives block descriptors from
 /// the block-store, or has a record grant.
 fn handles_files(manifest: &Manifest) -> bool {
-    let mut calls = manifest.calls.iter();
     let mut grants = manifest.grants.iter();
     manifest.root.is_some()
-        || calls.any(|call| [OBJECT_BLOCKS, PUBLIC_BLOCKS].contains(&call.conversation.as_str()))
+        || handles_blocks(manifest)
         || grants.any(|grant| grant.kind == Kind::Record)
+}
+
+fn handles_blocks(manifest: &Manifest) -> bool {
+    let mut calls = manifest.calls.iter();
+    manifest.name == "block-store"
+        || calls.any(|call| [OBJECT_BLOCKS, PUBLIC_BLOCKS].contains(&call.conversation.as_str()))
 }
 
 /// Whether the manifests allow a process with `manifest` to hold a socket with this peer.
@@ -345,6 +354,15 @@ mod tests {
         }
         for name in ["console", "notifier"] {
             assert!(!check(name, "10.0.0.9:4000"), "{name}");
+        }
+    }
+
+    #[test]
+    fn blocks_in_memory_are_declared_only_for_services_that_handle_blocks() {
+        for link_target in ["/memfd:block (deleted)", "pipe:[1]"] {
+            assert!(declared("block-store", 9, link_target, None));
+            assert!(declared("s3-frontend", 9, link_target, None));
+            assert!(!declared("membership", 9, link_target, None));
         }
     }
 
