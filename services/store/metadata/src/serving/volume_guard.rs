@@ -15,11 +15,12 @@ enum Target<'a> {
     NameOrAlias(&'a str),
 }
 
-/// The scope in which a client's call travels to its leader. The installer writes and deletes an
+/// The scope in which a client's call travels to its leader. The installer accesses an
 /// application's objects in the scope `backup`, where a leader of release 0.3 would refuse that.
 pub(super) fn effective_scope<'a>(granted: &'a str, operation: &Operation) -> &'a str {
     match operation {
         Operation::Change(Change::PutObject { .. } | Change::DeleteObject { .. })
+        | Operation::GetObject { .. }
             if granted == scope::BACKUP =>
         {
             scope::VOLUME
