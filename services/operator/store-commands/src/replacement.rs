@@ -228,8 +228,7 @@ impl<'a> Plan<'a> {
             cluster::revoke(console, &self.old.name).await?;
         }
         if staged.is_some() {
-            let version = console.read(request::Layout).await?.version;
-            console.change(request::ApplyLayout { version }).await?;
+            crate::layout::apply_staged(console).await?;
         }
         Ok(())
     }
