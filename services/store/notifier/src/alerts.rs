@@ -112,7 +112,7 @@ impl Alerts {
         }
     }
 
-    async fn poll(&mut self) {
+    pub(crate) async fn poll(&mut self) {
         if !self.renew_duty().await {
             self.no_report_since = None;
             return;
@@ -181,6 +181,8 @@ impl Alerts {
                     // Without a note, no finding has been reported yet.
                     self.reported = serde_json::from_str(&note).unwrap_or_default();
                     self.gone.clear();
+                    // The times of an earlier turn would make a brief finding look overdue.
+                    (self.stable_since, self.due_since) = (Instant::now(), None);
                     self.is_sender = true;
                 }
                 true

@@ -10,6 +10,7 @@
 
 mod fixture;
 
+use crate::alerts::AlertTiming;
 use crate::delivery::Timing;
 use fixture::{Behaviour, Fixture, WebhookServer, timing};
 use protocol::metadata::EventId;
@@ -282,5 +283,25 @@ fn a_call_to_metadata_is_repeated_after_a_disconnect() {
             keys(0, 150),
             "no removed event is delivered again"
         );
+    });
+}
+
+#[test]
+fn alert_waits_again_when_its_duty_returns() {
+    check(|fixture| async move {
+        let server = WebhookServer::start(|_| Behaviour::Status(200)).await;
+        fixture.add_webhook("phone", server.address, 0, 0);
+        let delays = AlertTiming {
+            settle_delay: Duration::MAX,
+            delay_max: Duration::from_millis(1),
+            ..AlertTiming::production()
+        };
+        let mut alerts = fixture.alerts("phone", delays);
+        for (has_duty, sent) in [(true, 0), (false, 0), (true, 0), (true, 1)] {
+            fixture.another_delivers.set(!has_duty);
+            alerts.poll().await;
+            assert_eq!(server.requests.get(), sent);
+            tokio::time::sleep(delays.delay_max).await;
+        }
     });
 }

@@ -1,5 +1,6 @@
 //! A fake bus, a fake metadata with pending events, and webhooks whose behaviour a test chooses.
 
+use crate::alerts::{AlertTiming, Alerts};
 use crate::delivery::{Delivery, Timing};
 use crate::receivers::{Receiver, ReceiverSettings, Target};
 use outside::Tls;
@@ -8,6 +9,7 @@ use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
 use protocol::metadata::{
     Answer, Call, EVENTS_PAGE_MAX, Event, EventId, EventKind, Metadata, Operation, Reply,
 };
+use protocol::monitor::{self, Finding, Findings, ReportAnswer, Reports};
 use protocol::wire::{self, Conversation, Numbered};
 use runtime::{AsyncChannel, Bus, Link};
 use rustix::io::Errno;
@@ -86,13 +88,7 @@ impl Fixture {
         credentials: &str,
         timing: Timing,
     ) -> JoinHandle<()> {
-        let settings = ReceiverSettings {
-            name: name.into(),
-            host: "hook.example:81".into(),
-            target: Target::Http("/events?a=b".into()),
-            credentials: (credentials != "-").then(|| credentials.into()),
-        };
-        let Receiver::Webhook(webhook) = Receiver::new(&settings).unwrap() else {
+        let Receiver::Webhook(webhook) = receiver(name, credentials) else {
             panic!("not a webhook")
         };
         let tls = Tls::new("").unwrap();
@@ -102,6 +98,14 @@ impl Fixture {
         tokio::task::spawn_local(delivery.run())
     }
 
+    /// The alerts to one webhook. The monitor always has one finding.
+    pub(super) fn alerts(self: &Rc<Self>, name: &str, delays: AlertTiming) -> Alerts {
+        let bus = self.bus();
+        let metadata = Rc::new(Link::new(bus.clone(), "metadata"));
+        let network = (bus, Tls::new("").unwrap());
+        Alerts::new(receiver(name, "-"), network, metadata, 1, timing(), delays)
+    }
+
     fn bus(self: &Rc<Self>) -> Bus {
         let fixture = self.clone();
         let channel = serve::<Connect>(move |call| {
@@ -109,6 +113,9 @@ impl Fixture {
             match call {
                 ConnectCall::Open { service, .. } if service == "metadata" => {
                     opened(fixture.metadata().into_socket())
+                }
+                ConnectCall::Open { service, .. } if service == monitor::SERVICE => {
+                    opened(serve::<Reports>(|_| (Some(report()), None)).into_socket())
                 }
                 ConnectCall::Dial { kind, name } if kind == "webhook" => {
                     fixture.connects.set(fixture.connects.get() + 1);
@@ -166,6 +173,30 @@ impl Fixture {
             other => panic!("unexpected operation {other:?}"),
         }
     }
+}
+
+fn receiver(name: &str, credentials: &str) -> Receiver {
+    let settings = ReceiverSettings {
+        name: name.into(),
+        host: "hook.example:81".into(),
+        target: Target::Http("/events?a=b".into()),
+        credentials: (credentials != "-").then(|| credentials.into()),
+    };
+    Receiver::new(&settings).unwrap()
+}
+
+fn report() -> ReportAnswer {
+    ReportAnswer::Findings(Findings {
+        node: "n1".into(),
+        summary: String::new(),
+        findings: vec![Finding {
+            level: "degraded".into(),
+            what: "The application is not serving.".into(),
+            todo: String::new(),
+            subject: "application".into(),
+        }],
+        is_incomplete: false,
+    })
 }
 
 /// Serves a conversation; closes the connection when `answer` returns `None`.
