@@ -1,15 +1,10 @@
-//! Reads many rows of the registry in batches, because a gateway sends each call to another node.
-//! Each function converts the replies as they arrive, so that large documents do not accumulate.
+//! The batched reads of commands; see [`members::lookups`].
 
 use console::Console;
 use console::report::CommandError;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
-use protocol::metadata::{Authorization, BucketId, LOOKUPS_MAX, Lookup, Request, request};
+use protocol::metadata::{Authorization, BucketId, Lookup, Request, request};
 use std::collections::BTreeMap;
-
-/// The number of batches that are in flight at a time.
-const BATCHES_MAX: usize = 4;
 
 /// The converted replies, in order. The default stands for a bucket that was just deleted.
 pub(crate) async fn read<R: Request + Into<Lookup>, T: Default>(
@@ -17,21 +12,9 @@ pub(crate) async fn read<R: Request + Into<Lookup>, T: Default>(
     requests: impl Iterator<Item = R>,
     convert: impl Fn(R::Reply) -> T,
 ) -> Result<Vec<T>, CommandError> {
-    let (lookups, convert) = (Vec::from_iter(requests.map(Into::<Lookup>::into)), &convert);
-    let batches = lookups.chunks(LOOKUPS_MAX).map(|mut pending| async move {
-        let mut found = Vec::new();
-        while !pending.is_empty() {
-            let lookups = pending.to_vec();
-            let batch = console.read(request::LookUp { lookups }).await?;
-            let replies = batch.unpack::<R>(&mut pending)?.into_iter();
-            found.extend(replies.map(|reply| reply.map(convert).unwrap_or_default()));
-        }
-        Ok::<_, CommandError>(found)
-    });
-    stream::iter(batches)
-        .buffered(BATCHES_MAX)
-        .try_concat()
-        .await
+    let send = |batch| console.read(batch);
+    let convert = |reply: Option<R::Reply>| reply.map(&convert).unwrap_or_default();
+    members::lookups::read(requests, send, convert, CommandError::from).await
 }
 
 /// Looks up buckets with their policies and the kinds of their settings.

@@ -46,7 +46,7 @@ mod volumes;
 pub use arguments::{Arguments, read_passphrase};
 pub use command::{Report, back_up, check, delete, list, restore_from, stage_from};
 pub use directories::{DirectoryBackup, DirectoryBackups};
-pub use node::{Node, call_metadata};
+pub use node::{Node, call_metadata, concurrently};
 pub use prepared::Prepared;
 pub use restore::staging::{Staged, StagedVolume};
 pub use scheduled::{ScheduledBackup, ScheduledTarget};

@@ -11,9 +11,8 @@ use protocol::metadata::request::{
     self, Authorize, GetBucketStates, ListBuckets, ListKeys, PutVaultEntry, SnapshotVersions,
 };
 use protocol::metadata::{
-    AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, LOOKUPS_MAX, Lookup, Metadata,
-    MetadataError, PAGE_MAX, Reply, Request, Rights, StateDetail, StoredVersion, VaultEntry,
-    VaultSecret, reply,
+    AccessKey, AfterVersion, Bucket, BucketId, BucketState, Call, Lookup, Metadata, MetadataError,
+    PAGE_MAX, Reply, Request, Rights, StateDetail, StoredVersion, VaultEntry, VaultSecret, reply,
 };
 use protocol::{Channel, wire};
 use runtime::{AsyncChannel, Client};
@@ -33,8 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const READ_FAILURES_MAX: u64 = 40;
 /// The number of small calls that are in flight at a time.
 pub(crate) const CALLS_MAX: usize = 64;
-/// The same for batches of lookups.
-const BATCHES_MAX: usize = 4;
 /// The listing of keys may have cut off a list of rights that is this long.
 const CUT_RIGHTS_MIN: usize = 500;
 /// The prefix of the vault entries that are specific to this cluster and are not backed up.
@@ -207,21 +204,9 @@ impl Node {
             });
             return concurrently(reads).await;
         }
-        let lookups = Vec::from_iter(requests.map(Into::<Lookup>::into));
-        let batches = lookups.chunks(LOOKUPS_MAX).map(|mut pending| async move {
-            let mut found = Vec::new();
-            while !pending.is_empty() {
-                let lookups = pending.to_vec();
-                let batch = self.get(request::LookUp { lookups }).await?;
-                let replies = batch.unpack::<R>(&mut pending).map_err(|_| unexpected())?;
-                found.extend(replies.into_iter().map(|reply| reply.map(convert)));
-            }
-            Ok::<_, Failure>(found)
-        });
-        stream::iter(batches)
-            .buffered(BATCHES_MAX)
-            .try_concat()
-            .await
+        let send = |batch| self.get(batch);
+        let convert = |reply: Option<R::Reply>| reply.map(convert);
+        members::lookups::read(requests, send, convert, |_| unexpected()).await
     }
 
     /// All buckets, ordered by name.
@@ -514,9 +499,9 @@ impl Node {
     }
 }
 
-/// Runs calls with [`CALLS_MAX`] of them in flight, because each may go to another home. Returns
+/// Runs calls with `CALLS_MAX` of them in flight, because each may go to another home. Returns
 /// their results in order.
-pub(crate) async fn concurrently<T>(
+pub async fn concurrently<T>(
     calls: impl Iterator<Item = impl Future<Output = Result<T>>>,
 ) -> Result<Vec<T>> {
     stream::iter(calls).buffered(CALLS_MAX).try_collect().await
