@@ -1,16 +1,16 @@
 //! `bucket list --details`: one page of buckets, with everything that the web console's list shows.
 
+use super::public::is_public_policy;
 use super::{listing, protection, to_json};
 use crate::lookups;
 use command_syntax::number;
 use console::report::{Answer, CommandError, Report, insert};
 use console::{Caller, Console};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
-use protocol::metadata::{Authorization, Bucket, BucketState, PAGE_MAX, StateDetail};
+use protocol::metadata::{Bucket, BucketState, PAGE_MAX, StateDetail};
 use protocol::reserved_names::ReservedNames;
 use protocol::site_login::SiteLogin;
 use s3_wire::hosts::is_public;
-use s3_wire::policy::{Policy, PolicyOwner};
 use serde_json::{Value, json};
 
 const LIMIT_DEFAULT: u32 = 100;
@@ -49,7 +49,10 @@ pub(super) async fn list(console: &Console, caller: &Caller, options: Options) -
         .unwrap_or_default();
     let names = page.iter().map(|(bucket, _)| &bucket.name);
     let settings = lookups::buckets(console, names, |found| {
-        (found.documents.kinds, has_public_policy(found))
+        let policy = found.bucket.zip(found.documents.bucket_policy);
+        let has_public_policy =
+            policy.is_some_and(|(bucket, text)| is_public_policy(&bucket.name, text.as_bytes()));
+        (found.documents.kinds, has_public_policy)
     })
     .await?;
     let ids = page.iter().map(|(bucket, _)| bucket.id);
@@ -99,14 +102,6 @@ async fn page(
 
 fn names(bucket: &Bucket) -> impl Iterator<Item = &String> {
     std::iter::once(&bucket.name).chain(&bucket.aliases)
-}
-
-fn has_public_policy(found: Authorization) -> bool {
-    let (Some(bucket), Some(text)) = (found.bucket, found.documents.bucket_policy) else {
-        return false;
-    };
-    Policy::parse(text.as_bytes(), PolicyOwner::Bucket(&bucket.name))
-        .is_ok_and(|policy| policy.is_public())
 }
 
 fn row(

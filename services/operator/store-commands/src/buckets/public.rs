@@ -85,8 +85,13 @@ pub(super) async fn is_public(
     bucket: &Bucket,
     kinds: SettingKinds,
 ) -> Result<bool, CommandError> {
-    let policy = policy(console, bucket, kinds).await?;
-    Ok(policy.is_some_and(|policy| policy.is_public()))
+    let text = get(console, bucket, kinds, SettingKind::Policy).await?;
+    Ok(text.is_some_and(|text| is_public_policy(&bucket.name, &text)))
+}
+
+/// Whether a stored policy allows any public access. A damaged one does not.
+pub(crate) fn is_public_policy(bucket: &str, text: &[u8]) -> bool {
+    Policy::parse(text, PolicyOwner::Bucket(bucket)).is_ok_and(|policy| policy.is_public())
 }
 
 pub(super) async fn policy(

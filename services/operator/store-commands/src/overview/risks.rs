@@ -1,5 +1,6 @@
 //! The findings that only `overview` shows. They can be intended, so they raise no alert.
 
+use crate::buckets::public::is_public_policy;
 use crate::policy_survey::Survey;
 use crate::safety::{Finding, Kind, Level};
 use crate::{QUERY_TIMEOUT, access_keys, scheduled_backups};
@@ -8,7 +9,6 @@ use console::{ReadOnlyConsole, optional_with_timeout};
 use protocol::bucket_settings::SettingKind;
 use protocol::message;
 use protocol::metadata::{PolicyHolder, request};
-use s3_wire::policy::{Policy, PolicyOwner};
 use std::sync::LazyLock;
 use tokio::sync::Mutex;
 
@@ -72,8 +72,7 @@ async fn check(
     let PolicyHolder::Bucket(name) = holder else {
         return Ok(None);
     };
-    let policy = Policy::parse(text.as_bytes(), PolicyOwner::Bucket(name));
-    if !policy.is_ok_and(|one| one.is_public()) {
+    if !is_public_policy(name, text.as_bytes()) {
         return Ok(None);
     }
     // While a member runs a release before 0.4, the list includes the sites.
