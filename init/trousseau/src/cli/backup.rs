@@ -3,7 +3,7 @@
 use super::{SharedOptions, manage_guests, restore};
 use crate::control::{self, connect_for_backup};
 use crate::output::{Error, show, show_output, warn};
-use crate::running_node::query;
+use crate::running_node::has_backup_schedule;
 use app_commands::BackupOptions;
 use backup_repository::{Arguments, Report, read_passphrase};
 use clap::{Args, Subcommand};
@@ -237,8 +237,7 @@ pub(super) fn with_old_target(
 /// On a node with `[backup]`, a word such as `nwo` is a mistyped command rather than a new
 /// directory, which would get an unencrypted copy of the store.
 fn check_not_mistyped(target: &str, data: &Path) -> Result<(), String> {
-    let has_schedule =
-        || query(data, &["status"]).is_ok_and(|status| status.get("backup_target").is_some());
+    let has_schedule = || has_backup_schedule(data).unwrap_or(false);
     match !target.contains('/') && !Path::new(target).exists() && has_schedule() {
         true => Err(format!(
             "{target:?} is not a command of `backup`; write a new directory as ./{target}"

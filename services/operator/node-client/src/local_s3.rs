@@ -57,10 +57,11 @@ impl<'a> LocalS3<'a> {
     }
 }
 
-/// The fields `node`, `s3` and `region` of `status`, without its checks of all nodes and policies.
+/// The fields `node`, `s3`, `region` and `backup_target` of `status`, without its checks of all
+/// nodes and policies.
 pub fn describe_node(data: &Path) -> Result<Value, String> {
     // Release 0.3 does not have the first command.
-    query(data, &["s3-endpoint"]).or_else(|_| query(data, &["status"]))
+    query(data, &["describe-node"]).or_else(|_| query(data, &["status"]))
 }
 
 /// The URL that this process uses to reach the S3 endpoint that [`describe_node`] reports.

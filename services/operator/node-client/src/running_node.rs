@@ -1,6 +1,6 @@
 //! Changes the guests of a running node, and waits for them.
 
-use crate::{control, web_address};
+use crate::{control, local_s3, web_address};
 use protocol::inspect::{ELSEWHERE, IDLE, STOPPING};
 use serde_json::Value;
 use std::path::Path;
@@ -65,6 +65,11 @@ pub fn query_with(
 /// The reason in the output of a command that has failed.
 pub fn refusal(output: &str) -> &str {
     output.trim_end().trim_start_matches("trousseau: ")
+}
+
+/// Whether the node has `[backup]`.
+pub fn has_backup_schedule(data: &Path) -> Result<bool, String> {
+    local_s3::describe_node(data).map(|node| !field(&node, "backup_target").is_empty())
 }
 
 /// Grants an access key rights on a bucket. `rights` are flags of `key allow`.

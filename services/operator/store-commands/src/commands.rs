@@ -208,9 +208,9 @@ pub(crate) enum Command {
     /// For `install` and `apps`: where this node serves a web site.
     #[command(hide = true, add = inspect(""))]
     SiteUrl { site: String },
-    /// For the commands that use this node's S3 endpoint.
+    /// For the commands that need this node's S3 endpoint or backup target.
     #[command(hide = true, add = inspect(""))]
-    S3Endpoint,
+    DescribeNode,
     /// For `install`: the issuer of `--login`.
     #[command(hide = true, add = inspect(""))]
     ConsoleUrl,
@@ -257,11 +257,12 @@ impl Command {
             Self::SiteUrl { site } => Ok(Report::Facts(
                 serde_json::json!({"url": publish::site_url(&site)}),
             )),
-            Self::S3Endpoint => console::node::node(console).await.map(|node| {
+            Self::DescribeNode => console::node::node(console).await.map(|node| {
                 let s3 = console::node::s3_url(&node);
-                Report::Facts(
-                    serde_json::json!({"node": node.name, "s3": s3, "region": node.region}),
-                )
+                Report::Facts(serde_json::json!({
+                    "node": node.name, "s3": s3, "region": node.region,
+                    "backup_target": crate::scheduled_backups::configured_target(),
+                }))
             }),
             Self::ConsoleUrl => Ok(Report::Facts(
                 serde_json::json!({"url": users::invitation::console_url()}),

@@ -132,6 +132,11 @@ pub(crate) fn is_configured() -> bool {
     STATE.with_borrow(|state| state.schedule.is_some())
 }
 
+/// The name of the target in `[backup]`.
+pub(crate) fn configured_target() -> Option<String> {
+    STATE.with_borrow(|state| Some(state.schedule.as_ref()?.target.clone()))
+}
+
 /// Runs the backups until the process exits.
 pub(crate) async fn follow(console: Rc<Console>) {
     let wake = STATE.with_borrow(|state| state.wake.clone());

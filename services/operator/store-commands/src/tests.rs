@@ -158,15 +158,24 @@ fn assigned_node_is_trusted() {
 }
 
 #[test]
-fn s3_endpoint_has_the_fields_of_status_and_needs_no_metadata() {
+fn describe_node_has_the_fields_of_status_and_needs_no_metadata() {
     run(async {
         let mock = MockNode::new();
         let status = json(&console(&mock), &["status"]).await;
         mock.missing.replace(Some("metadata"));
-        let found = json(&console(&mock), &["s3-endpoint"]).await;
+        let found = json(&console(&mock), &["describe-node"]).await;
         for name in ["node", "s3", "region"] {
             assert_eq!(found[name], status[name].as_str().unwrap());
         }
+        assert!(found["backup_target"].is_null());
+        crate::scheduled_backups::configure(Some(crate::BackupSchedule {
+            target: "/backups".into(),
+            is_shared: false,
+            timing: crate::BackupTiming::Interval(60_000),
+        }));
+        let found = json(&console(&mock), &["describe-node"]).await;
+        crate::scheduled_backups::configure(None);
+        assert_eq!(found["backup_target"], "/backups");
     });
 }
 

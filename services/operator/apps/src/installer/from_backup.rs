@@ -7,7 +7,7 @@ use crate::{Context, Error, Result};
 use backup_repository::{Node, Staged};
 use node_client::control::connect_for_backup;
 use node_client::output::Output;
-use node_client::running_node::query;
+use node_client::running_node::{has_backup_schedule, query};
 use protocol::backup_writer::StageApplication;
 use protocol::volumes::{SERVERS_BUCKET, STAGED_PREFIX, bucket_of};
 use serde_json::{Value, json};
@@ -87,7 +87,7 @@ pub(super) fn stage(
 
 /// Has `backup-writer` read the target, because only that service has its secrets.
 fn stage_scheduled(data: &Path, wanted: &StageApplication) -> Result<()> {
-    if query(data, &["status"])?.get("backup_target").is_none() {
+    if !has_backup_schedule(data)? {
         return Err(Error::NoSchedule);
     }
     let mut state = query(data, &["backups", "stage", &json!(wanted).to_string()])?;
