@@ -230,10 +230,10 @@ pub(crate) fn restore_report(
     }
     let damage = repository.files.damage();
 
-    let shorten = |all: &[String]| restore::summary::shorten(all, arguments);
+    let shorten = |all: &[_]| restore::summary::shorten_steps(all, arguments);
     let buckets = match result.buckets.as_slice() {
         [] => "no bucket".into(),
-        names => shorten(names).join(", "),
+        names => restore::summary::shorten(names, arguments).join(", "),
     };
     let (action, changes) = match arguments.is_dry_run {
         true => ("Would restore", "Dry run; planned steps:"),

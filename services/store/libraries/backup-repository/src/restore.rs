@@ -30,6 +30,7 @@ use progress::{Progress, Stage};
 use protocol::metadata::{Bucket, Request};
 use protocol::volumes::{SERVERS_BUCKET, application_of};
 use std::collections::HashMap;
+use summary::{Step, step};
 
 pub(crate) use progress::{interrupted_backup, is_restored};
 
@@ -43,9 +44,9 @@ pub(crate) struct RestoreResult {
     /// The number of versions that existed, and got their lost blocks back.
     pub(crate) repaired: u64,
     /// One line for each change. Only a dry run lists the versions.
-    pub(crate) changes: Vec<String>,
+    pub(crate) changes: Vec<Step>,
     /// The changes that need `--with-keys`.
-    pub(crate) withheld: Vec<String>,
+    pub(crate) withheld: Vec<Step>,
     pub(crate) notes: Vec<String>,
     pub(crate) lost: Vec<Loss>,
     /// Set in a [`Prepared`] cluster: the applications for which the caller must run `app restore`.
@@ -179,7 +180,7 @@ impl Restore<'_> {
                         .any(|bucket| application_of(bucket) == Some(name.as_str()))
             });
         if self.is_dry_run {
-            let step = |name| format!("replace the program and the data of the application {name}");
+            let step = |name| step!("replace the program and the data of the application {name}");
             self.result.changes.extend(names.iter().map(step));
         }
         self.result.notes.extend(others.iter().map(|name| format!("The data of {name} was not restored, because the backup has no replicated volume of it. For a copy from `app backup`: `trousseau app restore {name} --from TARGET`")));
@@ -193,7 +194,7 @@ impl Restore<'_> {
     }
 
     /// Records a change, and applies it unless this is a dry run.
-    async fn apply(&mut self, description: String, change: impl Request) -> Result<()> {
+    async fn apply(&mut self, description: Step, change: impl Request) -> Result<()> {
         if !self.is_dry_run {
             let result = self.node.get(change).await;
             result.map_err(crate::with_context(format!("cannot {description}")))?;

@@ -3,6 +3,7 @@
 use super::identities::Presence;
 use super::keys::RightsByKey;
 use super::progress::{Progress, Stage};
+use super::summary::step;
 use super::{Destination, Restore};
 use crate::records::{BucketCopy, Loss};
 use crate::{Failure, Result, with_context};
@@ -160,7 +161,7 @@ impl Restore<'_> {
     }
 
     async fn create_bucket(&mut self, bucket: Bucket, locked: bool) -> Result<Option<Bucket>> {
-        let description = format!("create the bucket {}", bucket.name);
+        let description = step!("create the bucket {}", bucket.name);
         let create = CreateBucket {
             name: bucket.name.clone(),
             owner: bucket.owner.clone(),
@@ -200,7 +201,8 @@ impl Restore<'_> {
     async fn settings(&mut self, destination: &Destination<'_>, with_grants: bool) -> Result<()> {
         let copy = destination.copy;
         let (bucket, name) = (destination.bucket.id, &destination.bucket.name);
-        let describe = |setting: &str| format!("set the {setting} of the bucket {name}");
+        let describe =
+            |setting: &str| step!("set the {setting} of the bucket {name}").with_variant(setting);
         if copy.versioning != Versioning::Off {
             let change = PutVersioning {
                 name: name.clone(),
@@ -249,7 +251,7 @@ impl Restore<'_> {
                 Ok(()) => self
                     .result
                     .changes
-                    .push(describe(&format!("alias {alias}"))),
+                    .push(step!("set the alias {alias} of the bucket {name}")),
                 Err(MetadataError::BucketExists { .. }) => self.result.notes.push(format!(
                     "Skipped alias {alias} of bucket {name}: another bucket uses it."
                 )),
@@ -279,7 +281,7 @@ impl Restore<'_> {
         {
             return Ok(());
         }
-        let description = format!("set the quota of the bucket {}", destination.bucket.name);
+        let description = step!("set the quota of the bucket {}", destination.bucket.name);
         self.apply(description, SetQuota { bucket, quota }).await
     }
 
@@ -308,7 +310,8 @@ impl Restore<'_> {
             kind,
             document: Some(document),
         };
-        let description = format!("set the {kind:?} setting of the bucket {name}");
+        let kind = format!("{kind:?}");
+        let description = step!("set the {kind} setting of the bucket {name}").with_variant(&kind);
         self.apply(description, change).await
     }
 }

@@ -1,13 +1,14 @@
 //! Restores access keys, their rights, certificates and KMS keys.
 
 use super::progress::{Progress, Stage};
+use super::summary::step;
 use super::{Destination, Restore};
 use crate::Result;
-use crate::node::{Node, OWN_ENTRIES};
+use crate::node::{CALLS_MAX, Node, OWN_ENTRIES};
 use crate::records::{Backup, KeyCopy};
 use protocol::metadata::identity::FIRST_USER_PREFIX;
 use protocol::metadata::request::{
-    CreateKey, GetKeyPolicy, KmsKeys, RestoreKmsKey, SetKeyPolicy, SetRights,
+    self, CreateKey, GetKeyPolicy, KmsKeys, RestoreKmsKey, SetKeyPolicy, SetRights,
 };
 use protocol::metadata::{KmsKey, Rights, VaultEntry};
 use std::collections::{HashMap, HashSet};
@@ -63,7 +64,7 @@ impl Restore<'_> {
                     version,
                     ..copy.clone()
                 };
-                let description = format!("add version {version} of the KMS key {:?}", copy.name);
+                let description = step!("add version {version} of the KMS key {:?}", copy.name);
                 self.apply(description, RestoreKmsKey(key)).await?;
             }
         }
@@ -72,30 +73,44 @@ impl Restore<'_> {
 
     /// Adds the certificates and roles that are missing on the node.
     pub(super) async fn vault(&mut self, copies: &[VaultEntry]) -> Result<()> {
-        for copy in copies {
-            if copy.name.starts_with(OWN_ENTRIES)
-                || self
-                    .is_left_to_installer(copy.name.strip_prefix(protocol::volumes::RECORD_PREFIX))
-                || copy.name.starts_with(FIRST_USER_PREFIX)
-                || super::profiles::covers(&copy.name)
-                || self.node.vault_entry(&copy.name).await?.is_some()
-            {
-                continue;
+        let is_skipped = |name: &str| {
+            name.starts_with(OWN_ENTRIES)
+                || self.is_left_to_installer(name.strip_prefix(protocol::volumes::RECORD_PREFIX))
+                || name.starts_with(FIRST_USER_PREFIX)
+                || super::profiles::covers(name)
+        };
+        let copies = Vec::from_iter(copies.iter().filter(|copy| !is_skipped(&copy.name)));
+        // Page by page, because the node may create entries of its own during a long restore.
+        for page in copies.chunks(CALLS_MAX) {
+            let reads = page.iter().map(|copy| request::VaultEntry {
+                name: copy.name.clone(),
+            });
+            let found = self.node.look_up(reads, |entry| entry.is_some()).await?;
+            for (copy, exists) in page.iter().zip(found) {
+                if exists != Some(true) {
+                    self.add_vault_entry(copy).await?;
+                }
             }
-            let description = format!("add the certificate, role or domain {:?}", copy.name);
-            if !self.with_keys {
-                self.result.withheld.push(description);
-                continue;
-            }
-            if !self.is_dry_run {
-                let entry = VaultEntry {
-                    revision: 0,
-                    ..copy.clone()
-                };
-                self.node.put_vault_entry(entry).await?;
-            }
-            self.result.changes.push(description);
         }
+        Ok(())
+    }
+
+    async fn add_vault_entry(&mut self, copy: &VaultEntry) -> Result<()> {
+        let (prefix, _) = copy.name.split_once('/').unwrap_or_default();
+        let description =
+            step!("add the certificate, role or domain {:?}", copy.name).with_variant(prefix);
+        if !self.with_keys {
+            self.result.withheld.push(description);
+            return Ok(());
+        }
+        if !self.is_dry_run {
+            let entry = VaultEntry {
+                revision: 0,
+                ..copy.clone()
+            };
+            self.node.put_vault_entry(entry).await?;
+        }
+        self.result.changes.push(description);
         Ok(())
     }
 
@@ -128,7 +143,8 @@ impl Restore<'_> {
                     key.name.push_str("-restored");
                 }
                 let kind = if key.root { "root key" } else { "access key" };
-                let description = format!("create the {kind} {access_key} ({:?})", key.name);
+                let description =
+                    step!("create the {kind} {access_key} ({:?})", key.name).with_variant(kind);
                 if !self.with_keys && functions_key != Some(&access_key) {
                     self.result.withheld.push(description);
                     continue;
@@ -139,7 +155,7 @@ impl Restore<'_> {
                 continue;
             }
             if let Some(policy) = &copy.policy {
-                let description = format!("set the policy of the key {access_key}");
+                let description = step!("set the policy of the key {access_key}");
                 let policy = Some(String::from_utf8_lossy(policy).into_owned());
                 self.apply(description, SetKeyPolicy { access_key, policy })
                     .await?;
@@ -179,7 +195,7 @@ impl Restore<'_> {
                 if rights == present || key.root && !self.with_keys {
                     continue;
                 }
-                let description = format!(
+                let description = step!(
                     "give the key {} ({:?}) these rights on the bucket {bucket}: {}",
                     key.access_key,
                     key.name,

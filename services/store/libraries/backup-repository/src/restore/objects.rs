@@ -1,6 +1,7 @@
 //! Restores the versions that are missing from a bucket.
 
 use super::repair::{LostBlocks, find_lost};
+use super::summary::step;
 use super::{Destination, Restore, RestoreResult};
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
@@ -161,7 +162,7 @@ impl Copier<'_> {
             let name = &bucket.name;
             for VersionCopy { version, .. } in complete {
                 let (key, id) = (&version.key, version.id());
-                let change = format!("add the key {key:?}, version {id}, to the bucket {name}");
+                let change = step!("add the key {key:?}, version {id}, to the bucket {name}");
                 self.result.changes.push(change);
             }
             return Ok(());

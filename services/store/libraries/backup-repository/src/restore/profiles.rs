@@ -3,6 +3,7 @@
 
 use super::Restore;
 use super::identities::Presence;
+use super::summary::{Step, step};
 use crate::Result;
 use crate::node::concurrently;
 use crate::records::Backup;
@@ -67,16 +68,16 @@ impl Restore<'_> {
             }
             profiles.insert(name, json!(copy).to_string().into());
         }
-        let description = format!(
+        let description = step!(
             "add {} of users' names and addresses",
             count(reservations.len(), "reservation")
         );
         self.add_records(description, reservations).await?;
-        let description = format!("add {}", count(profiles.len(), "user profile"));
+        let description = step!("add {}", count(profiles.len(), "user profile"));
         self.add_records(description, profiles).await
     }
 
-    async fn add_records(&mut self, description: String, records: Records) -> Result<()> {
+    async fn add_records(&mut self, description: Step, records: Records) -> Result<()> {
         if records.is_empty() {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 //! not change, because a block's name depends only on its content.
 
 use super::Restore;
+use super::summary::step;
 use crate::Result;
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
@@ -77,7 +78,7 @@ impl Restore<'_> {
                     self.result.repaired += 1;
                     let (key, id, name) = (&copy.version.key, copy.version.id(), &bucket.name);
                     self.result.changes.extend(self.is_dry_run.then(|| {
-                        format!("repair the key {key:?}, version {id}, in the bucket {name}")
+                        step!("repair the key {key:?}, version {id}, in the bucket {name}")
                     }));
                 }
             }

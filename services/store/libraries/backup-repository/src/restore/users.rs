@@ -2,6 +2,7 @@
 //! `--with-keys`, except as [`Destination`] says. Existing ones stay as they are.
 
 use super::identities::Presence;
+use super::summary::{Step, step};
 use super::{Destination, Restore};
 use crate::records::Backup;
 use crate::users::UserCopies;
@@ -71,7 +72,7 @@ impl Restore<'_> {
     /// the node refuses it because of what it has now, such as a taken name or a full limit.
     async fn grant(
         &mut self,
-        description: String,
+        description: Step,
         change: impl Request,
         is_regained: bool,
     ) -> Result<bool> {
@@ -112,7 +113,7 @@ impl Restore<'_> {
             created_ms: self.identities.group_created_ms(name),
         };
         if !self
-            .grant(format!("create the group {name}"), create, false)
+            .grant(step!("create the group {name}"), create, false)
             .await?
         {
             return Ok(false);
@@ -126,7 +127,7 @@ impl Restore<'_> {
                     user: user.name.clone(),
                     is_member: true,
                 };
-                let description = format!("add the user {} to the group {name}", user.name);
+                let description = step!("add the user {} to the group {name}", user.name);
                 self.grant(description, add, false).await?;
             }
         }
@@ -147,12 +148,12 @@ impl Restore<'_> {
             return Ok(presence == Presence::Same);
         }
         let role = copy.user.role.map_or("none", |role| role.as_str());
-        let description = format!("create the user {name} (role: {role}) with login and keys");
+        let description = step!("create the user {name} (role: {role}) with login and keys");
         let mut restored = Box::new(copy.clone());
         let is_known = |group: &String| known.contains(&Grantee::Group(group.clone()).id());
         restored.user.groups.retain(is_known);
         let is_accepted = self
-            .grant(description, RestoreUser(restored), false)
+            .grant(description.with_variant(role), RestoreUser(restored), false)
             .await?;
         if is_accepted && self.with_keys {
             self.identities.add_user(&copy.user);
@@ -185,7 +186,7 @@ impl Restore<'_> {
     }
 
     async fn reinstate_in_policy(&mut self, name: String) -> Result<()> {
-        let description = format!("apply the policy of the bucket {name} to its restored users");
+        let description = step!("apply the policy of the bucket {name} to its restored users");
         let (access_key, bucket) = (None, Some(name));
         let current = self.node.get(Authorize { access_key, bucket }).await?;
         let Some((bucket, policy)) = current.bucket.zip(current.documents.bucket_policy) else {
@@ -219,7 +220,7 @@ impl Restore<'_> {
             };
             let exists = self.identities.presence(&Grantee::User(user.into())) == Presence::Same;
             self.grant(
-                format!("give the bucket {bucket} to the user {user}"),
+                step!("give the bucket {bucket} to the user {user}"),
                 change,
                 exists && destination.regains_owner,
             )
@@ -243,7 +244,7 @@ impl Restore<'_> {
             if rights == present || is_owner || !known.contains(&id) {
                 continue;
             }
-            let description = format!(
+            let description = step!(
                 "give {id} these rights on the bucket {bucket}: {}",
                 super::keys::describe(rights)
             );
