@@ -4,6 +4,7 @@
 use crate::listing::{Page, parse_buckets};
 use crate::settings::Settings;
 use crate::{Failure, Node, Progress, Record, Result, Source, records, with_context};
+use backup_repository::concurrently;
 use http::Method;
 use protocol::metadata::request::ListVersions;
 use protocol::metadata::{Bucket, BucketId};
@@ -24,6 +25,16 @@ pub(crate) struct Target {
     pub(crate) created_ms: Option<u64>,
     /// The bucket here that has one of its names.
     pub(crate) local: Option<Bucket>,
+}
+
+/// The state of a bucket here that the old store does not list.
+enum Unlisted {
+    Unfinished,
+    /// Its import has finished, or is from another store.
+    Imported,
+    /// It has no objects in the last pass.
+    Empty,
+    NotImported,
 }
 
 /// The buckets that the key can list, each with its creation time. Also detects the store's region.
@@ -150,21 +161,30 @@ pub(crate) async fn report_unlisted(
         .iter()
         .filter_map(|one| Some(one.local.as_ref()?.id));
     let listed = BTreeSet::from_iter(listed);
-    let buckets = node.buckets().await?;
-    for bucket in buckets.iter().filter(|one| !listed.contains(&one.id)) {
-        match Record::load(node, bucket.id).await? {
-            Some(record) if record.endpoint == endpoint => progress.problem(
+    let mut buckets = node.buckets().await?;
+    buckets.retain(|one| !listed.contains(&one.id));
+    let reads = buckets.iter().map(|bucket| async move {
+        Ok(match Record::load(node, bucket.id).await? {
+            Some(record) if record.endpoint == endpoint => Unlisted::Unfinished,
+            Some(_) => Unlisted::Imported,
+            None if records::is_finished(node, bucket.id).await? => Unlisted::Imported,
+            None if is_last_pass && !has_objects(node, bucket.id).await? => Unlisted::Empty,
+            None => Unlisted::NotImported,
+        })
+    });
+    for (bucket, state) in buckets.iter().zip(concurrently(reads).await?) {
+        match state {
+            Unlisted::Unfinished => progress.problem(
                 &bucket.name,
                 "its import is unfinished, but the old store no longer lists it; --abort keeps what was copied",
             ),
-            Some(_) => {}
-            None if records::is_finished(node, bucket.id).await? => {}
+            Unlisted::Imported => {}
             // `key import` has probably created it, so the old store must not be turned off.
-            None if is_last_pass && !has_objects(node, bucket.id).await? => progress.problem(
+            Unlisted::Empty => progress.problem(
                 &bucket.name,
                 "it is empty here, and the old store does not list it for this key. If it exists there, give the key rights on it",
             ),
-            None => progress.note(
+            Unlisted::NotImported => progress.note(
                 &bucket.name,
                 "Not imported, because the old store lists no bucket of this name for this key",
             ),
