@@ -96,7 +96,8 @@ def accepts_webhook(home, bucket):
     return True
 
 
-def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, report):
+def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, mail, relays, discord, report):
+    """The node returns after a blackout, so no process remembers the first alert."""
     phone, _ = hooks
     assert phone.alerts == [], "nothing is wrong yet"
     start = time.monotonic()
@@ -109,8 +110,14 @@ def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, report):
     assert alert["new"][0]["what"] in alert["text"].splitlines()[0]
     assert not alert["safe"] and alert["over"] == []
 
+    wait_until(lambda: mail.mails and relays["starttls"].mails and discord.alerts, ALERT_TIMEOUT, "all are alerted")
+    time.sleep(3)  # A sender records an alert after the receiver's response.
+    for number in (0, 2):
+        cluster[number].kill_tree()
     start = time.monotonic()
-    cluster.restart(1)
+    cluster[0].run(await_ready=False)
+    for number in (1, 2):
+        cluster.restart(number)
     wait_until(lambda: len(phone.alerts) > 1, ALERT_TIMEOUT, "the return is reported")
     report(f"reported {time.monotonic() - start:.0f} s after the return")
     _, alert = phone.alerts

@@ -18,7 +18,7 @@ use harness::{Client, TestNode};
 use protocol::metadata::{
     Attributes, BucketId, Change, Content, Destination, EVENTS_PAGE_MAX, Event, EventId, EventKind,
     EventPattern, MetadataError, NewObject, Notification, NotificationRule, Operation,
-    Precondition, Reply,
+    Precondition, Reply, request, scope,
 };
 use std::collections::BTreeSet;
 
@@ -175,4 +175,23 @@ fn events_are_available_only_in_their_own_scope() {
     assert_eq!(forget(&mut notifier, &[id]), Ok(Reply::Done));
     assert_eq!(next(&mut notifier), []);
     test_node.stop();
+}
+
+#[test]
+fn duty_note_survives_a_restart_and_is_written_once() {
+    let directory = tempfile::tempdir().unwrap();
+    for (holder, note) in [(1, "sent"), (2, ""), (3, "sent")] {
+        let node = TestNode::start(directory.path());
+        let (duty, note) = ("alerts phone".into(), note.into());
+        let take = Operation::TakeDuty { duty, holder, note };
+        let reply = node.connect_in(scope::EVENTS).call(take);
+        let note = "sent".into();
+        assert_eq!(reply, Ok(Reply::Duty { held: true, note }));
+        let name = "backup/duties/alerts phone".into();
+        let entry = node
+            .connect_in(scope::BACKUP)
+            .get(request::VaultEntry { name });
+        assert_eq!(entry.unwrap().unwrap().revision, 1);
+        node.stop();
+    }
 }

@@ -57,8 +57,10 @@ pub(crate) struct Alerts {
     monitor: Link<Reports>,
     duty: Duty,
     timing: AlertTiming,
-    /// Whether this process is the active sender. If so, `reported` is up to date.
+    /// Whether this process has inherited the duty's note. Only then may `reported` replace it.
     is_sender: bool,
+    /// The open subjects that this process has reported before it inherited the note.
+    own_subjects: Vec<String>,
     reported: Reported,
     /// The reported subjects that were resolved at the last poll.
     gone: Vec<String>,
@@ -92,6 +94,7 @@ impl Alerts {
             client: ReceiverClient::new(bus, tls, delivery),
             timing,
             is_sender: false,
+            own_subjects: Vec::new(),
             reported: Reported::new(),
             gone: Vec::new(),
             last: BTreeMap::new(),
@@ -179,7 +182,10 @@ impl Alerts {
                 self.failing_since = None;
                 if !self.is_sender {
                     // Without a note, no finding has been reported yet.
-                    self.reported = serde_json::from_str(&note).unwrap_or_default();
+                    let inherited = serde_json::from_str(&note).unwrap_or_default();
+                    let own = std::mem::replace(&mut self.reported, inherited);
+                    self.own_subjects = own.keys().cloned().collect();
+                    self.reported.extend(own);
                     self.gone.clear();
                     // The times of an earlier turn would make a brief finding look overdue.
                     (self.stable_since, self.due_since) = (Instant::now(), None);
@@ -190,17 +196,17 @@ impl Alerts {
             // Another process sends the alerts. But findings that this process reported while the
             // duty was unassigned can be reported as resolved only by this process.
             Ok(None) => {
-                let must_resolve = self.failing_since.is_some() && !self.reported.is_empty();
+                let was_alone = self.failing_since.is_some() || !self.own_subjects.is_empty();
+                let must_resolve = was_alone && !self.reported.is_empty();
                 if !must_resolve {
                     (self.is_sender, self.failing_since) = (false, None);
+                    self.reported.clear();
                 }
                 must_resolve
             }
             Err(_) => {
                 let since = *self.failing_since.get_or_insert_with(Instant::now);
-                let has_timed_out = since.elapsed() >= self.timing.duty_timeout;
-                self.is_sender |= has_timed_out;
-                has_timed_out
+                since.elapsed() >= self.timing.duty_timeout
             }
         }
     }
@@ -230,6 +236,8 @@ impl Alerts {
         runtime::info!("webhook {name}: sent an alert");
         self.due_since = None;
         self.reported = into_reported(findings);
+        self.own_subjects
+            .retain(|subject| self.reported.contains_key(subject));
         // Stores the reported findings in the duty's note, in case this process exits now.
         self.renew_duty().await;
     }

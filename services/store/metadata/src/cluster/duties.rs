@@ -5,20 +5,29 @@
 //! each duty to the first process that asks. So for up to [`DUTY_MS`], two processes can hold the
 //! same duty. Use duties only for work that is safe to repeat.
 //!
-//! A note exists only here and in its holder. If that process is not the first to ask a new leader,
-//! it gets its duty back, so that the note survives.
+//! The leader copies each changed note to the vault, where a later leader finds it. That copy is
+//! outdated after a failed write, or after a leader of release 0.3. So if the holder is not the
+//! first to ask a new leader, it gets its duty back, and its note prevails.
 
+use crate::error::refused;
 use crate::proposer::{Failure, Proposer};
-use protocol::metadata::{DUTY_MS, Reply};
+use protocol::metadata::request::{self, ListVault};
+use protocol::metadata::{Change, DUTY_MS, Operation, Reply, Request, VaultEntry, VaultSecret};
+use protocol::release;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// The maximum number of duties. This is ample: each node has at most 16 webhooks, and most nodes
 /// share the same ones.
 const DUTIES_MAX: usize = 256;
+/// The prefix of a note's vault entry, which is followed by the duty's name. Backups of all releases
+/// omit the entries below `backup/`, so a restored cluster inherits no note.
+const NOTE_PREFIX: &str = "backup/duties/";
+/// How long a renewal waits until its note is stored. It must not cost the holder its lease.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Grants duty leases while this node leads shard 0.
 pub(crate) struct Duties {
@@ -63,16 +72,73 @@ impl Duties {
         Ok(())
     }
 
-    /// See [`protocol::metadata::Operation::TakeDuty`].
+    /// See [`protocol::metadata::Operation::TakeDuty`]. Without `has_space`, the note stays in
+    /// memory until a later renewal.
     pub(crate) async fn take(
         &self,
         duty: String,
         holder: u64,
         note: String,
+        has_space: bool,
     ) -> Result<Reply, Failure> {
         self.confirm_leadership().await?;
-        let mut leases = self.leases.borrow_mut();
-        Ok(leases.take(duty, holder, note, Instant::now()))
+        let name = format!("{NOTE_PREFIX}{duty}");
+        let read = Operation::VaultEntry { name: name.clone() };
+        let found = metadata_state::read(self.proposer.registry().rows(), &read)?;
+        let entry = unpack::<request::VaultEntry>(found)?;
+        let (revision, stored) = entry
+            .map(|one| (one.revision, one.value))
+            .unwrap_or_default();
+        let stored = String::from_utf8(stored).unwrap_or_default();
+        let now = Instant::now();
+        let reply = self
+            .leases
+            .borrow_mut()
+            .take(duty, holder, note, &stored, now);
+        if let Reply::Duty { held: true, note } = &reply
+            && *note != stored
+            && has_space
+            && self.proposer.all_support(release::V0_2)
+        {
+            // Alerts must go out even if nothing can be written. The next renewal tries again.
+            let _ = timeout(STORE_TIMEOUT, Box::pin(self.store(name, revision, note))).await;
+        }
+        Ok(reply)
+    }
+
+    /// Replaces this revision of a note's entry; 0 creates it.
+    async fn store(&self, name: String, revision: u64, note: &str) -> Result<Reply, Failure> {
+        if revision == 0 && self.count_notes().await? >= DUTIES_MAX {
+            return Err(refused("too many duties").into());
+        }
+        let change = Change::PutVaultEntry(VaultEntry {
+            name,
+            revision,
+            value: note.into(),
+            due_ms: None,
+            secret: VaultSecret::Plain(Vec::new()),
+        });
+        let registry = self.proposer.registry();
+        self.proposer.propose_locally(registry, change).await
+    }
+
+    async fn count_notes(&self) -> Result<usize, Failure> {
+        let (mut count, mut after) = (0, None);
+        loop {
+            let list = Operation::ListVault {
+                prefix: NOTE_PREFIX.into(),
+                after,
+                due_ms: None,
+            };
+            let rows = self.proposer.registry().rows();
+            let page = rows.spawn_read(move |rows| metadata_state::read(rows, &list));
+            let page = unpack::<ListVault>(page.await?)?;
+            count += page.entries.len();
+            after = page.next;
+            if after.is_none() {
+                return Ok(count);
+            }
+        }
     }
 
     /// See [`protocol::metadata::Operation::Duties`].
@@ -85,8 +151,21 @@ impl Duties {
     }
 }
 
+fn unpack<R: Request>(read: Option<metadata_state::Outcome>) -> Result<R::Reply, Failure> {
+    let outcome = read.ok_or_else(|| refused("no such operation"))?;
+    Ok(R::unpack(outcome?)?)
+}
+
 impl LeaseTable {
-    fn take(&mut self, duty: String, holder: u64, note: String, now: Instant) -> Reply {
+    /// `stored` is the duty's note in the vault.
+    fn take(
+        &mut self,
+        duty: String,
+        holder: u64,
+        note: String,
+        stored: &str,
+        now: Instant,
+    ) -> Reply {
         if self.held.len() >= DUTIES_MAX && !self.held.contains_key(&duty) {
             self.held.retain(|_, held| held.until > now);
         }
@@ -108,6 +187,7 @@ impl LeaseTable {
         }
         let note = match self.held.remove(&duty) {
             Some(previous) if note.is_empty() => previous.note,
+            None if note.is_empty() => stored.into(),
             _ => note,
         };
         let held = Lease {
@@ -131,7 +211,7 @@ mod tests {
         let now = Instant::now();
         let mut take = |holder, note: &str, after_ms| {
             let now = now + Duration::from_millis(after_ms);
-            match leases.take("alerts".into(), holder, note.into(), now) {
+            match leases.take("alerts".into(), holder, note.into(), "", now) {
                 Reply::Duty { held, note } => (held, note),
                 other => (false, format!("{other:?}")),
             }
@@ -149,7 +229,7 @@ mod tests {
     fn holder_of_an_earlier_term_gets_its_duty_back_once() {
         let (mut leases, now) = (LeaseTable::default(), Instant::now());
         let mut is_granted = |holder, note: &str| {
-            let reply = leases.take("alerts".into(), holder, note.into(), now);
+            let reply = leases.take("alerts".into(), holder, note.into(), "outdated", now);
             matches!(reply, Reply::Duty { held: true, .. })
         };
         assert!(is_granted(1, "") && is_granted(1, "nothing told"));

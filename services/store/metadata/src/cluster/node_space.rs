@@ -208,6 +208,17 @@ impl NodeSpace {
         self.needs_voter_among(group, self.full_nodes())
     }
 
+    /// Whether this node and a majority of shard 0 can log a small command, if need be in their
+    /// reserve.
+    pub(crate) fn can_commit_to_registry(&self) -> bool {
+        let reports = self.reports();
+        let is_paused = |report: &SpaceReport| report.paused.iter().any(|(shard, _)| *shard == 0);
+        let paused = reports.iter().filter(|(_, report)| is_paused(report));
+        let paused = paused.map(|(id, _)| *id).collect();
+        self.space.level_before_write(0) < Level::Exhausted
+            && !self.needs_voter_among(self.proposer.registry(), paused)
+    }
+
     /// The nodes whose data directory has no space beyond the volumes' reserve.
     pub(crate) fn nodes_in_volume_reserve(&self) -> BTreeSet<u64> {
         let (reports, own) = (self.reports(), self.proposer.store().raft_id());

@@ -357,7 +357,8 @@ impl Service {
                 self.service_schedule.move_application(name, key).await?
             }
             Operation::TakeDuty { duty, holder, note } => {
-                self.duties.take(duty, holder, note).await?
+                let has_space = self.node_space.can_commit_to_registry();
+                self.duties.take(duty, holder, note, has_space).await?
             }
             Operation::Duties => self.duties.names().await?,
             Operation::RevertBucket {
