@@ -237,8 +237,6 @@ pub struct MockNode {
     pub call_count: Cell<u32>,
     /// The most calls that metadata has received in one message.
     pub largest_batch: Rc<Cell<usize>>,
-    /// The versions that the next reads of the layout report, last one first.
-    pub outdated_layouts: RefCell<Vec<u64>>,
     /// The error for all further changes.
     pub refuse: RefCell<Option<MetadataError>>,
     /// Applies changes, then closes the connection without a response.
@@ -489,10 +487,7 @@ impl MockNode {
                 voters: vec!["n1".into()],
             }])),
             Operation::Roster => Ok(Reply::Roster(Some(self.roster()))),
-            Operation::Layout => Ok(Reply::Layout(self.read_layout())),
-            Operation::ApplyLayout { version } if version < layout().version => {
-                Err(MetadataError::LayoutChanged)
-            }
+            Operation::Layout => Ok(Reply::Layout(layout())),
             Operation::Schedule => Ok(Reply::Schedule(self.schedule.borrow().clone())),
             Operation::Health => {
                 let health = self.health.borrow().clone();
@@ -553,16 +548,6 @@ impl MockNode {
             revision: 1,
             result,
         })
-    }
-
-    fn read_layout(&self) -> LayoutReport {
-        let mut layout = layout();
-        layout.version = self
-            .outdated_layouts
-            .borrow_mut()
-            .pop()
-            .unwrap_or(layout.version);
-        layout
     }
 
     fn roster(&self) -> Roster {

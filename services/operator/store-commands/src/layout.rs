@@ -9,7 +9,7 @@ use console::cluster::{known_roster, unknown_node};
 use console::report::{Answer, CommandError, Report, format_limit, insert};
 use protocol::cluster::Roster;
 use protocol::metadata::{
-    ArrangementReport, LayoutEdit, LayoutReport, MetadataError, Role, StagedReport, request,
+    ArrangementReport, LayoutEdit, LayoutReport, Role, StagedReport, request,
 };
 use protocol::placement::PARTITIONS;
 use protocol::{text, units};
@@ -194,29 +194,13 @@ async fn remove(console: &Console, name: &str) -> Answer {
     edit(console, LayoutEdit::Remove(key), &roster).await
 }
 
-/// Applies the changes that are staged now. It may take several attempts, because each node that
-/// finishes its part of an earlier move increments the version, too.
-pub(crate) async fn apply_staged(console: &Console) -> Result<LayoutReport, CommandError> {
-    let mut refused_version = None;
-    loop {
-        let version = console.read(request::Layout).await?.version;
-        match console.change(request::ApplyLayout { version }).await {
-            Err(CommandError::Metadata(MetadataError::LayoutChanged))
-                if refused_version != Some(version) =>
-            {
-                refused_version = Some(version)
-            }
-            outcome => return outcome,
-        }
-    }
-}
-
 async fn apply(console: &Console, version: Option<u64>) -> Answer {
-    let roster = known_roster(console).await?;
-    let layout = match version {
-        Some(version) => console.change(request::ApplyLayout { version }).await?,
-        None => apply_staged(console).await?,
+    let version = match version {
+        Some(version) => version,
+        None => console.read(request::Layout).await?.version,
     };
+    let roster = known_roster(console).await?;
+    let layout = console.change(request::ApplyLayout { version }).await?;
     let mut parts = vec![Report::Lines(vec!["Applied the staged changes.".into()])];
     parts.extend(describe("New layout", layout.newest(), &roster));
     if layout.moving.is_some() {

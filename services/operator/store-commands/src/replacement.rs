@@ -227,8 +227,8 @@ impl<'a> Plan<'a> {
         if self.old.standing == NodeStatus::Member {
             cluster::revoke(console, &self.old.name).await?;
         }
-        if staged.is_some() {
-            crate::layout::apply_staged(console).await?;
+        if let Some(LayoutReport { version, .. }) = staged {
+            console.change(request::ApplyLayout { version }).await?;
         }
         Ok(())
     }

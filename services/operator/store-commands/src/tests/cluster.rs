@@ -141,19 +141,3 @@ fn progress_covers_nodes_that_keep_blocks() {
     health.layout.as_mut().unwrap().placed.holders[1].stays = false;
     assert_eq!(progress(&health, &roster).len(), 2);
 }
-
-#[test]
-fn layout_is_applied_while_an_earlier_move_makes_progress() {
-    run(async {
-        let mock = MockNode::new();
-        let console = console(&mock);
-        mock.outdated_layouts.replace(vec![2, 1]);
-        text(&console, &["layout", "apply"]).await;
-        assert_eq!(mock.changes.take(), [Operation::ApplyLayout { version: 3 }]);
-
-        let reviewed = ["layout", "apply", "--version", "2"];
-        assert_eq!(run_command(&console, &reviewed, false).await.0, 1);
-        mock.refuse.replace(Some(MetadataError::LayoutChanged));
-        assert_eq!(run_command(&console, &reviewed[..2], false).await.0, 1);
-    });
-}

@@ -2,6 +2,7 @@
 //! to this node's block-store, and carries out the operator's changes.
 
 pub(crate) mod recovery;
+mod version;
 
 use crate::block_store;
 use crate::error::refused;
@@ -11,7 +12,7 @@ use std::error::Error;
 
 use metadata_state::{AnyChange, Arrangement, Layout, LayoutChange, Outcome};
 use protocol::block::{BlockAnswer, BlockCall, Blocks};
-use protocol::cluster::{NodeKey, Roster};
+use protocol::cluster::{NODES_MAX, NodeKey, Roster};
 use protocol::metadata::{
     ArrangementReport, LayoutEdit, LayoutReport, MetadataError, MovingReport, NodeShare, Reply,
     Role, StagedReport, request,
@@ -29,6 +30,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a client waits until the block-store has the placement.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The maximum number of attempts to apply a layout. A move can overtake one attempt for each of
+/// its old and new nodes.
+const APPLY_ATTEMPTS_MAX: usize = 2 * NODES_MAX + 1;
 
 /// This node's handle on the block layout.
 pub(crate) struct BlockLayout {
@@ -270,27 +275,39 @@ impl BlockLayout {
 
     /// See [`protocol::metadata::Operation::ApplyLayout`].
     pub(crate) async fn apply(&self, version: u64) -> Result<Reply, Failure> {
-        let layout = self.current().await?;
-        if layout.version != version {
-            return Err(MetadataError::LayoutChanged.into());
+        for _ in 0..APPLY_ATTEMPTS_MAX {
+            let layout = self.current().await?;
+            if !version::is_current(&layout, version) {
+                break;
+            }
+            let (version, to) = (layout.version, self.staged_arrangement(&layout)?);
+            match self.change(LayoutChange::Apply { version, to }).await {
+                // The next attempt tells the progress of a move from an operator's change.
+                Err(MetadataError::LayoutChanged) => {}
+                Err(error) => return Err(error.into()),
+                Ok(_) => return self.report_after_change().await,
+            }
         }
+        Err(MetadataError::LayoutChanged.into())
+    }
+
+    /// The result of the staged changes, if they can be applied.
+    fn staged_arrangement(&self, layout: &Layout) -> Result<Arrangement, Failure> {
         if !layout.has_staged() {
             return Err(refused("no changes are staged").into());
         }
         let (roles, copies) = layout.with_staged();
         let roster = metadata_state::roster(self.proposer.registry().rows());
         if let Some(roster) = roster?
-            && let Some(key) = dropped_sole_holder(&layout, &roster, &roles)
+            && let Some(key) = dropped_sole_holder(layout, &roster, &roles)
         {
             return Err(refused(format!(
                 "{} may have the only copies of some blocks: remove it after the current move is complete",
                 roster.name_of(&key)
             )).into());
         }
-        let proposal = propose(&layout, &roles, copies).map_err(refused)?;
-        let to = arrangement(roles, copies, &proposal.assignment);
-        self.change(LayoutChange::Apply { version, to }).await?;
-        self.report_after_change().await
+        let proposal = propose(layout, &roles, copies).map_err(refused)?;
+        Ok(arrangement(roles, copies, &proposal.assignment))
     }
 
     /// See [`protocol::metadata::Operation::Layout`].
@@ -462,7 +479,7 @@ fn report(layout: &Layout) -> LayoutReport {
         }
     });
     LayoutReport {
-        version: layout.version,
+        version: version::shown(layout),
         present: describe(&layout.present),
         moving: layout.moving.as_ref().map(|moving| MovingReport {
             to: describe(&moving.to),
