@@ -119,9 +119,19 @@ class Cluster:
         wait_until(
             lambda: len({frozenset(home.blocks()) for home in self.homes}) == 1,
             within,
-            "all nodes have the same blocks",
+            lambda: f"all nodes have the same blocks\n{self.describe_differences()}",
         )
         return set(self.homes[0].blocks())
+
+    def describe_differences(self):
+        """One line for each block that only some nodes have."""
+        stored = {home.name: {path.parent.name + name for name, path in home.blocks().items()} for home in self.homes}
+        lines = []
+        for block in sorted(set().union(*stored.values())):
+            holders = [node for node, blocks in stored.items() if block in blocks]
+            if missing := [node for node in stored if node not in holders]:
+                lines.append(f"{block}: on {', '.join(holders)}; missing on {', '.join(missing)}")
+        return "\n".join(lines)
 
     def __getitem__(self, number):
         return self.homes[number]

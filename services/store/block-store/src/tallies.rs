@@ -184,13 +184,13 @@ impl Tallies {
     }
 
     /// Leaves a block out of the reported tallies, or includes it again. An exclusion ends when the
-    /// block is removed.
-    pub(crate) fn exclude(&self, id: &BlockId, is_excluded: bool) {
+    /// block is removed. Returns whether the block was excluded before.
+    pub(crate) fn exclude(&self, id: &BlockId, is_excluded: bool) -> bool {
         let excluded = &mut self.state.borrow_mut().excluded;
         match is_excluded {
-            true => excluded.insert(*id),
+            true => !excluded.insert(*id),
             false => excluded.remove(id),
-        };
+        }
     }
 
     /// The blocks that are left out of the reported tallies.

@@ -105,7 +105,9 @@ impl DiskFile for TestFile {
         {
             return (Err(Errno::IO), buffer);
         }
-        buffer.resize(length, 0);
+        // Unoptimised, `resize` writes one byte at a time.
+        buffer.clear();
+        buffer.extend_from_slice(&vec![0; length]);
         (read_all(&self.descriptor, &mut buffer, offset), buffer)
     }
 

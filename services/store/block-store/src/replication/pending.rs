@@ -130,6 +130,19 @@ impl<D: Disk> Replication<D> {
         self.await_marker_sync().await
     }
 
+    /// Marks a block whose repair was skipped as garbage. The next round finds its holders. The
+    /// marker needs no sync, because an audit follows each start.
+    pub(super) fn restore_marker(&self, id: &BlockId) {
+        if self.pending.blocks.borrow().contains_key(id) {
+            return;
+        }
+        let block = PendingBlock::default();
+        match self.pending.insert(&self.shared, id, block) {
+            Ok(()) => self.pending.work_signal.notify_one(),
+            Err(_) => self.request_audit(),
+        }
+    }
+
     async fn await_marker_sync(self: &Rc<Self>) -> Result<(), BlockError> {
         let (reply, response) = oneshot::channel();
         self.pending.sync_waiters.borrow_mut().push(reply);

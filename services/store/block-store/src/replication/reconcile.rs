@@ -117,8 +117,8 @@ impl<D: Disk> Replication<D> {
         Some(view)
     }
 
-    /// Returns the missing blocks that no shard refers to. Pinned blocks are excluded, because a
-    /// write is about to refer to them.
+    /// Returns the missing blocks that no shard refers to. Blocks that are pinned here or by a full
+    /// node are excluded, because a write is about to refer to them.
     async fn find_unreferenced(&self, views: &[PeerView<'_>]) -> BTreeSet<BlockId> {
         let is_elsewhere = |id: &BlockId| {
             let mut views = views.iter();
@@ -135,7 +135,10 @@ impl<D: Disk> Replication<D> {
         let missing: Vec<BlockRef> = missing.into_values().collect();
         let mut unreferenced = BTreeSet::new();
         for page in missing.chunks(LIST_MAX) {
-            let (shared, local_only) = page.iter().partition(|block| is_elsewhere(&block.id));
+            // Before the inquiry, because a write releases its pins once a shard refers to them.
+            let pinned = self.find_remote_pins(page).await;
+            let unpinned = page.iter().filter(|block| !pinned.contains(&block.id));
+            let (shared, local_only) = unpinned.partition(|block| is_elsewhere(&block.id));
             let found = self.inquiries.unreferenced(shared, local_only).await;
             self.record_unreferenced(page, &found);
             for block in page.iter().filter(|block| found.contains(&block.id)) {

@@ -1,8 +1,9 @@
-//! Extends the pins of a full node to the sweeps of other nodes, because it has no copy with which
-//! to replace a swept one.
+//! Extends the pins of a full node to the sweeps and repairs of other nodes, which would otherwise
+//! treat the blocks of its unfinished uploads as garbage.
 //!
-//! The full node announces that it has such pins, and sweeps ask it about their blocks. A lost
-//! message can only fail an upload: [`confirm`](super::confirm) protects acknowledged writes.
+//! The full node announces that it has such pins, and the others ask it about their blocks. A lost
+//! message can only fail an upload or delay a copy: [`confirm`](super::confirm) protects
+//! acknowledged writes, and [`unreferenced`](super::unreferenced) resumes their repair.
 
 use super::Replication;
 use super::transfers::QUERY_TIMEOUT;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 
 /// The pause between two announcements.
 const ANNOUNCEMENT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long sweeps ask a node after its last announcement.
+/// How long a node is asked after its last announcement.
 const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(60);
 
 /// The announcements of this node and of others.
@@ -94,16 +95,21 @@ impl<D: Disk> Replication<D> {
     /// Unmarks the blocks that a full node pins, and removes them from `marked`. A block that it
     /// pins later loses its mark when its copy arrives.
     pub(crate) async fn unmark_remote_pins(&self, marked: &mut Vec<BlockRef>) {
-        let nodes = self.announcements.current_nodes();
-        if nodes.is_empty() || marked.is_empty() {
-            return;
-        }
-        let ids = Vec::from_iter(marked.iter().map(|block| block.id));
-        let answers = join_all(nodes.iter().map(|node| self.find_pinned(node, ids.clone()))).await;
-        let pinned = BTreeSet::from_iter(answers.into_iter().flatten());
+        let pinned = self.find_remote_pins(marked).await;
         for block in marked.extract_if(.., |block| pinned.contains(&block.id)) {
             self.shared.pins.borrow_mut().unmark(LocalId::from(&block));
         }
+    }
+
+    /// Those of `blocks` (at most [`protocol::copies::IDS_MAX`]) that a full node pins.
+    pub(super) async fn find_remote_pins(&self, blocks: &[BlockRef]) -> BTreeSet<BlockId> {
+        let nodes = self.announcements.current_nodes();
+        if nodes.is_empty() || blocks.is_empty() {
+            return BTreeSet::new();
+        }
+        let ids = Vec::from_iter(blocks.iter().map(|block| block.id));
+        let answers = join_all(nodes.iter().map(|node| self.find_pinned(node, ids.clone()))).await;
+        answers.into_iter().flatten().collect()
     }
 
     async fn find_pinned(&self, node: &str, blocks: Vec<BlockId>) -> Vec<BlockId> {
@@ -111,7 +117,7 @@ impl<D: Disk> Replication<D> {
         if let Ok(CopyAnswer::Pinned(blocks)) = self.call_peer(node, call, QUERY_TIMEOUT).await {
             return blocks;
         }
-        // An offline node delays a sweep only once.
+        // An offline node causes only one delay.
         self.announcements.received.borrow_mut().remove(node);
         Vec::new()
     }

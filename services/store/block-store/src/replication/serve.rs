@@ -4,11 +4,12 @@ use super::Replication;
 use super::window::PART_BYTES_MAX;
 use crate::contents::Contents;
 use crate::disk::Disk;
+use crate::limits::check_list;
 use crate::pins::LocalId;
 use crate::volume_reserve::Claim;
 use protocol::block::{BlockError, BlockId, BlockRef, HashKey};
 use protocol::bus::{Accept, Origin};
-use protocol::copies::{Copies as Conversation, CopyAnswer, CopyCall, IDS_MAX};
+use protocol::copies::{Copies as Conversation, CopyAnswer, CopyCall};
 use runtime::Serve;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
@@ -94,6 +95,8 @@ impl<D: Disk> Replication<D> {
             CopyCall::Fetch { block } => self.answer_fetch(block).await,
             CopyCall::Forward(request) => self.answer_forward(request).await,
             CopyCall::Replicate { id, is_volume } => {
+                // The caller pins the block, and its announcement may have been lost.
+                self.announcements.record(node);
                 Box::pin(self.answer_replicate(id, is_volume)).await
             }
             CopyCall::AnnouncePins => {
@@ -120,9 +123,7 @@ impl<D: Disk> Replication<D> {
 
     /// See [`CopyCall::Lacking`].
     fn answer_lacking(&self, blocks: Vec<BlockId>) -> Result<CopyAnswer, BlockError> {
-        if blocks.len() > IDS_MAX {
-            return Err(BlockError::Refused(format!("more than {IDS_MAX} ids")));
-        }
+        check_list(&blocks)?;
         let mut missing = Vec::new();
         for id in blocks {
             match self.has_block(&id)? {

@@ -13,7 +13,8 @@ use std::time::Duration;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(30);
 
 impl<D: Disk> Replication<D> {
-    /// Records which of `blocks` metadata has reported as unreferenced.
+    /// Records which of `blocks` metadata has reported as unreferenced. The skipped copies of the
+    /// others are pending again.
     pub(super) fn record_unreferenced(
         &self,
         blocks: &[BlockRef],
@@ -26,7 +27,10 @@ impl<D: Disk> Replication<D> {
                 if self.shared.tallies.has_record(id, pack, page));
             let is_here = || is_record || matches!(self.local_block(id), Ok(Some(_)));
             let is_excluded = unreferenced.contains(id) && is_here();
-            self.shared.tallies.exclude(id, is_excluded);
+            let was_excluded = self.shared.tallies.exclude(id, is_excluded);
+            if was_excluded && !unreferenced.contains(id) {
+                self.restore_marker(id);
+            }
         }
     }
 

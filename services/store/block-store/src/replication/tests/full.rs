@@ -47,6 +47,16 @@ async fn open(
     }
 }
 
+/// Retries the pending copies of all nodes once, and counts the remaining ones.
+async fn owed_after_a_round(cluster: &Cluster) -> u64 {
+    let mut owed = 0;
+    for node in 0..cluster.nodes.len() {
+        cluster.replication(node).copy_pending().await;
+        owed += cluster.replication(node).pending_count();
+    }
+    owed
+}
+
 fn read(file: &OwnedFd, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     assert_eq!(rustix::io::pread(file, &mut bytes[..], 0), Ok(length));
@@ -124,17 +134,12 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
                 assert_eq!(cluster.holders(block), holders);
                 assert!(get(&cluster.client(0), *block).await.unwrap() == *body);
             }
-            let owed_after_a_round = async || {
-                let mut owed = 0;
-                for node in 0..nodes {
-                    cluster.replication(node).copy_pending().await;
-                    owed += cluster.replication(node).pending_count();
-                }
-                owed
-            };
-            assert_eq!(owed_after_a_round().await, 7 * (3 - holders.len() as u64));
+            assert_eq!(
+                owed_after_a_round(&cluster).await,
+                7 * (3 - holders.len() as u64)
+            );
             disk.empty();
-            assert_eq!(owed_after_a_round().await, 0);
+            assert_eq!(owed_after_a_round(&cluster).await, 0);
             assert!(
                 large
                     .iter()
@@ -142,6 +147,30 @@ fn uploads_through_a_full_node_are_stored_on_the_others() {
             );
         });
     }
+}
+
+#[test]
+fn delegate_owes_the_copies_of_an_unfinished_upload() {
+    run(async {
+        let Some((cluster, disk)) = cluster_with_a_small_disk(3).await else {
+            return;
+        };
+        disk.fill_up_to(0);
+        let client = cluster.client(2);
+        let kept = put_file(&client, &test_bytes(1, 90_000)).await.unwrap();
+        let aborted = put_file(&client, &test_bytes(2, 90_000)).await.unwrap();
+        let unreferenced = &cluster.network.deleted;
+        unreferenced.borrow_mut().extend([kept.id, aborted.id]);
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(owed_after_a_round(&cluster).await, 2);
+        unreferenced.borrow_mut().remove(&kept.id);
+        unpin(&client, &[kept, aborted]).await;
+        assert_eq!(owed_after_a_round(&cluster).await, 1);
+        disk.empty();
+        assert_eq!(owed_after_a_round(&cluster).await, 0);
+        assert_eq!(cluster.holders(&kept), [0, 1, 2]);
+        assert_eq!(cluster.holders(&aborted), [0, 1]);
+    });
 }
 
 #[test]

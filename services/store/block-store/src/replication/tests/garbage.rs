@@ -258,14 +258,20 @@ fn interrupted_upload_does_not_make_tallies_differ() {
             assert_eq!(tally(node, &block), tally(2, &block), "n{node}");
         }
 
+        cluster.replication(0).copy_pending().await;
+        assert_eq!(cluster.replication(0).pending_count(), 0);
+
         // A later write refers to the block.
         cluster.network.deleted.borrow_mut().clear();
         for node in 0..2 {
             cluster.replication(node).review_unreferenced().await;
             assert_ne!(tally(node, &block), tally(2, &block), "n{node}");
         }
-        assert_eq!(cluster.replication(0).audit().await, Ok(0));
+        assert_eq!(cluster.replication(0).pending_count(), 1);
+        cluster.replication(0).copy_pending().await;
+        assert_eq!(cluster.replication(0).pending_count(), 0);
         assert_eq!(cluster.holders(&block), [0, 1, 2]);
+        assert_eq!(cluster.replication(0).audit().await, Ok(0));
         assert_eq!(tally(0, &block), tally(2, &block));
         // The answer arrives after a sweep has removed the block.
         let mut removed = block;
