@@ -319,6 +319,7 @@ def test_bad_aliases_fail_the_update_without_retries(cluster, ana):
     output = result.stdout + result.stderr
     assert result.returncode == 1 and "ALIASES: expected an entry" in output, output
     assert "check exited with status 1" in output
+    assert "Only these containers restart: check, smtp" in output
     ana.receive(b"the old aliases apply", to=f"postmaster@{DOMAIN}")
     wait_for(ana, b"the old aliases apply")
 

@@ -320,6 +320,12 @@ impl Options {
         server.archives_digest = declared.archives_digest.clone();
         let mut installation = self.apply(server, installed)?;
         let server = &mut installation.server;
+        // A declaration sorts the listeners, and another order would restart all containers.
+        if server.listen.len() == before.listen.len()
+            && before.listen.iter().all(|one| server.listen.contains(one))
+        {
+            server.listen.clone_from(&before.listen);
+        }
         // Stating the same listeners again must not open them on the router.
         server.forwards_ports &=
             before.forwards_ports || server.listen.iter().any(|one| !before.listen.contains(one));
