@@ -179,13 +179,7 @@ impl Supervisor {
         };
         let application = self.application();
         let mut owners = Vec::from_iter(&application.containers);
-        owners.retain(|(name, one)| {
-            let own = match &one.container.network_mode {
-                container_spec::NetworkMode::Service(other) => other,
-                _ => *name,
-            };
-            network.is_none_or(|network| network == own)
-        });
+        owners.retain(|(name, one)| is_in_network(name, &one.container, network));
         let is_declared = owners
             .iter()
             .any(|(_, one)| one.container.ports.contains(&port));
@@ -199,6 +193,14 @@ impl Supervisor {
             count > 0 && (count == owners.len() || !(is_declared || self.is_on_trial.get()))
         };
         let _ = self.stopped.subscribe().wait_for(may_be_stopped).await;
+    }
+
+    /// Whether a container in this network has yet to pass its first health check.
+    pub fn is_starting(&self, network: Option<&str>) -> bool {
+        self.application().containers.iter().any(|(name, one)| {
+            is_in_network(name, &one.container, network)
+                && self.state(name) == Some(State::Starting)
+        })
     }
 
     /// Keeps the application from being idle until the result is dropped. `None` if it is stopping.
@@ -292,6 +294,15 @@ impl State {
             Self::Completed | Self::Scheduled | Self::Failed => true,
         }
     }
+}
+
+/// `network` names the container that owns the network; `None` matches any.
+fn is_in_network(name: &str, container: &Container, network: Option<&str>) -> bool {
+    let own = match &container.network_mode {
+        container_spec::NetworkMode::Service(other) => other.as_str(),
+        _ => name,
+    };
+    network.is_none_or(|network| network == own)
 }
 
 /// Copies syslog(3) messages to the log.

@@ -171,6 +171,7 @@ pub fn run(mut given: Given) -> Result<(), Error> {
             started = start => started?,
             stopped = flusher.supervise() => return Ok(stopped?),
         };
+        network.workload.get_or_init(|| workload.clone());
         if !run_state.is_stopped {
             spawn_local(control::follow_stopped(workload.clone()));
         }

@@ -7,8 +7,8 @@ use crate::idle::Activity;
 use crate::proxy::Proxy;
 use crate::routes::{Listener, Routes, Target};
 use crate::{Error, POLL_INTERVAL, datagrams, splice, tls};
-use containers::Application;
 use containers::network::{Namespace, Topology, shared_names};
+use containers::{Application, Supervisor};
 use nix::sys::socket::{setsockopt, sockopt};
 use protocol::bus::Accept;
 use protocol::handshakes::Handshakes;
@@ -18,7 +18,7 @@ use runtime::log::LimitWarning;
 use runtime::{Bus, Link, Serve};
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -39,6 +39,8 @@ const RESERVED_DESCRIPTORS: u64 = 400;
 /// For this long after its main port has opened, a program may still be opening its other ports, so
 /// their clients wait instead of being refused.
 const OTHER_PORTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for a container whose health check shows that it is still starting.
+const STARTING_PORTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause between requests for a listener whose address is in use.
 const LISTENER_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -61,6 +63,8 @@ pub(crate) struct Network {
     targets: Vec<(Option<Namespace>, IpAddr)>,
     /// When the main port began to accept connections.
     listening_since: Cell<Instant>,
+    /// Set before the first client, if the program runs on this node.
+    pub(crate) workload: OnceCell<Rc<Supervisor>>,
     pub(crate) rights: LiveRights,
     /// One permit per client. Clients beyond the limit wait.
     slots: Arc<Semaphore>,
@@ -90,6 +94,7 @@ impl Network {
             loopback_clients,
             targets,
             listening_since: Cell::new(Instant::now()),
+            workload: OnceCell::new(),
             rights: LiveRights::follow(),
             slots: Arc::new(Semaphore::new(slots_max)),
             slots_max,
@@ -140,8 +145,13 @@ impl Network {
         }
         self.activity.record();
         loop {
+            // Before the attempt, because the port can open right after it.
+            let limit = match self.workload.get() {
+                Some(all) if all.is_starting(target.container.as_deref()) => STARTING_PORTS_TIMEOUT,
+                _ => OTHER_PORTS_TIMEOUT,
+            };
             let connected = self.connect_as(client, target).await;
-            if connected.is_ok() || self.listening_since.get().elapsed() > OTHER_PORTS_TIMEOUT {
+            if connected.is_ok() || self.listening_since.get().elapsed() > limit {
                 return connected;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
