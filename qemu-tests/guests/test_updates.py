@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from guests import HTTPD, get, image, install
+from guests import HTTPD, app_install, get, image, install
 from home import Home, wait_until
 from ports import free_port
 from replicated import crash_loops, output, shell_image
@@ -55,6 +55,29 @@ def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
     assert "shop is in a crash loop" in status and "app rollback shop --at previous" in status
     node.run_json("restore", "shop", "--at", "previous", "--yes", "--watch", 0)
     assert (row_of(node, "shop")["state"], crash_loops(node)) == ("ready", [])
+
+
+def test_command_and_clients_wait_for_a_slow_previous_version(node, tmp_path):
+    address, compose = f"127.0.0.1:{free_port()}", tmp_path / "compose.yaml"
+    common = {"image": "a:1", "stop_signal": "SIGKILL"}
+    slow = {
+        "command": ["echo version ${STATUS:-0}; test ${STATUS:-0} = 0 && sleep 6 && exec httpd -f -p 81 -h /srv"],
+        "healthcheck": {"test": ["CMD", "busybox", "wget", "-qO-", "http://127.0.0.1:81/page"]},
+    }
+    compose.write_text(json.dumps({"services": {"front": common, "slow": common | slow}}))
+    file = image(tmp_path / "a.tar", HTTPD, {"srv/page": b"old"}, name="a:1")
+    app_install(node, "late", compose, file, "--port", "front:8080", "--listen", f"{address}:slow:81")
+
+    def visit():
+        wait_until(lambda: "slow | version 1" in node.log(), 60, node.log)
+        return get(address, "page")
+
+    with ThreadPoolExecutor() as pool:
+        page = pool.submit(visit)
+        failed = node.trousseau("app", "set", "late", "--env=STATUS=1", "--restart-all", "--yes", within=120)
+        assert failed.stderr.endswith("Nothing has changed.\n"), failed.stderr
+        assert (row_of(node, "late")["health"], page.result()) == ("healthy", "old")
+    node.run_json("uninstall", "late")
 
 
 def test_program_that_dies_after_it_is_ready_is_noticed(node, tmp_path):

@@ -130,6 +130,10 @@ pub enum Error {
     UndoFailed(Box<Self>, Box<Self>),
     #[error("{0}\nNothing has changed.")]
     Undone(Box<Self>),
+    #[error("The previous version is not ready yet: {0}. See `trousseau app logs {1}`.")]
+    PreviousNotReady(Box<Self>, String),
+    #[error("it has not started")]
+    NotRestarted,
     #[error(
         "{0}\nThe change may still take effect; see `trousseau app list`, and repeat the command if necessary."
     )]

@@ -12,6 +12,7 @@ pub(crate) mod login;
 mod partial_update;
 mod plan;
 mod pull;
+mod recovery;
 pub(crate) mod replicated;
 pub(crate) mod run_state;
 pub(crate) mod site;

@@ -77,7 +77,7 @@ impl Installer<'_> {
         }
     }
 
-    fn is_failing(&self, server: &Server) -> Result<bool> {
+    pub(super) fn is_failing(&self, server: &Server) -> Result<bool> {
         let services = ServiceList::fetch(self.data)?;
         let placement = server
             .volume
@@ -93,7 +93,7 @@ impl Installer<'_> {
                     .any(|name| !server.run_state.stops(name))))
     }
 
-    fn is_serving(&self, server: &Server) -> bool {
+    pub(super) fn is_serving(&self, server: &Server) -> bool {
         let name = &server.name;
         match server.volume {
             _ if server.run_state.is_stopped => false,

@@ -80,6 +80,22 @@ impl Installer<'_> {
         options: &Installation,
         make: impl FnOnce(&mut Server) -> Result<Prepared>,
     ) -> Result<Outcome> {
+        let old = self.working_version(&options.server.name);
+        match self.run_trial(options, make) {
+            Err(why @ Error::Undone(_)) if old.is_some() => {
+                let wait = || self.await_previous(old.as_ref(), why);
+                Err(self.change.unlocked(wait)?)
+            }
+            result => result,
+        }
+    }
+
+    /// Like [`Installer::replace`], but keeps the lock, and does not wait after a rollback.
+    pub(super) fn run_trial(
+        &self,
+        options: &Installation,
+        make: impl FnOnce(&mut Server) -> Result<Prepared>,
+    ) -> Result<Outcome> {
         let mut server = options.server.clone();
         // From here on, Ctrl-C would leave the previous version stopped.
         block_signals();

@@ -90,10 +90,16 @@ impl Installer<'_> {
         };
         let name = &order.server.name;
         notice(&format!("Starting the new version on {node}.\n"));
+        let old = self.working_version(name);
         self.send_order(&node, &order)?;
         // Meanwhile, this node must apply changes and run the orders of other nodes.
         let (text, fields) = self.change.unlocked(|| -> Result<_> {
-            self.wait_for_commit(&node, &order)?;
+            match self.wait_for_commit(&node, &order) {
+                Err(why @ Error::RemoteTrial(..)) => {
+                    return Err(self.await_previous(old.as_ref(), why));
+                }
+                result => result?,
+            }
             // The other node has added the kept version to the definition.
             let current = Installer::open_local(self.context)?;
             current.sync_one(name, &self.records().exchange_trust()?)?;
@@ -306,7 +312,7 @@ impl Installer<'_> {
         let previous = self.find(&order.server.name)?;
         let mut installation = Options::default().install(&previous.name, &self.servers)?;
         installation.server = order.server;
-        self.replace(&installation, |server| {
+        self.run_trial(&installation, |server| {
             self.check_rights(server)?;
             self.check_policy(server)?;
             self.download_files(server, "", &self.change.tree(server))?;
