@@ -3,13 +3,14 @@
 
 use super::*;
 use command_syntax::{examples, listing, runnable_commands};
+use std::sync::LazyLock;
 
 /// Parses a command line. The command is `None` if it would be sent to the node.
 pub(super) fn parse(arguments: &[&str]) -> Result<(Option<Command>, SharedOptions), Error> {
+    static ROOT: LazyLock<clap::Command> = LazyLock::new(definitions);
     let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
     let (shared, args) = SharedOptions::extract(arguments)?;
-    let root = definitions();
-    match command_syntax::parse(&root, &command_first(&root, args), Role::Admin) {
+    match command_syntax::parse(&ROOT, &command_first(&ROOT, args), Role::Admin) {
         Ok(parsed) => Ok((Command::from_arg_matches(&parsed.matches).ok(), shared)),
         Err(Rejection::Usage(error) | Rejection::Help(error)) => Err(Error::Usage(error)),
     }

@@ -4,9 +4,14 @@ use super::*;
 use crate::datagram_cipher::{DATAGRAM_BYTES_MAX, DatagramCipher};
 use crate::state_file;
 use protocol::cluster::{ClusterId, NodeEntry, NodeStatus};
+use std::sync::LazyLock;
 
 fn key(number: u8) -> NodeKey {
     NodeKey([number; 32])
+}
+
+fn address(number: u8) -> String {
+    format!("127.0.0.1:{}", 1_000 + u16::from(number))
 }
 
 fn entry(number: u8) -> NodeEntry {
@@ -17,7 +22,7 @@ fn entry(number: u8) -> NodeEntry {
         zone: "home".into(),
         capacity_bytes: 1,
         mesh: String::new(),
-        gossip: format!("127.0.0.1:{}", 1_000 + u16::from(number)),
+        gossip: address(number),
         standing: NodeStatus::Member,
     }
 }
@@ -26,19 +31,25 @@ fn datagram_cipher(number: u8) -> DatagramCipher {
     DatagramCipher::new(key(number), [number; 32])
 }
 
-fn roster() -> Roster {
-    Roster {
-        cluster: ClusterId([7; 16]),
-        version: 1,
-        nodes: [1, 2, 3].map(entry).into(),
-    }
-}
+/// Built once, because deriving the keys costs more than most inputs.
+static ROSTER: LazyLock<Roster> = LazyLock::new(|| Roster {
+    cluster: ClusterId([7; 16]),
+    version: 1,
+    nodes: [1, 2, 3].map(entry).into(),
+});
+
+/// The cipher of the member that receives the inputs.
+static CIPHER: LazyLock<DatagramCipher> = LazyLock::new(|| {
+    let mut cipher = datagram_cipher(1);
+    cipher.update_roster(&ROSTER);
+    cipher
+});
 
 fn node(number: u8) -> Gossip {
     let id = NodeId::new(key(number), 1, "0.1.0", "metadata");
     let mut gossip = Gossip::new(id, 11, Instant::now());
-    gossip.set_addresses(address_of(&entry(number).gossip), None);
-    gossip.update_roster(&roster());
+    gossip.set_addresses(address_of(&address(number)), None);
+    gossip.update_roster(&ROSTER);
     gossip
 }
 
@@ -50,15 +61,13 @@ fn node(number: u8) -> Gossip {
 /// or adds a node that is not in the roster.
 pub fn receive(messages: &[&[u8]]) -> bool {
     let mut gossip = node(1);
-    let mut own = datagram_cipher(1);
-    own.update_roster(&roster());
     let mut any_valid = false;
     for message in messages {
-        assert!(own.open(message).is_none(), "no member has encrypted it");
+        assert!(CIPHER.open(message).is_none(), "no member has encrypted it");
         any_valid |= gossip.receive(key(2), message);
         gossip.tick(gossip.now + Duration::from_secs(1));
         while let Some((to, _, sent)) = gossip.take_message() {
-            let sealed = own.seal(&to, &sent);
+            let sealed = CIPHER.seal(&to, &sent);
             let fits = sealed.is_none_or(|datagram| datagram.len() <= DATAGRAM_BYTES_MAX);
             assert!(
                 fits && sent.len() <= MESSAGE_BYTES_MAX,
@@ -68,7 +77,7 @@ pub fn receive(messages: &[&[u8]]) -> bool {
         }
     }
     let mut known = gossip.foca.iter_membership_state();
-    assert!(known.all(|member| roster().member(&member.id().key).is_some()));
+    assert!(known.all(|member| ROSTER.member(&member.id().key).is_some()));
     any_valid
 }
 
@@ -87,7 +96,7 @@ pub fn slot(bytes: &[u8]) -> bool {
 pub fn slot_seeds() -> Vec<Vec<u8>> {
     let content = state_file::SavedState {
         starts: 3,
-        roster: Some(roster()),
+        roster: Some(ROSTER.clone()),
     };
     state_file::encode(9, &content).into_iter().collect()
 }

@@ -9,8 +9,9 @@ use std::num::NonZeroU32;
 
 /// The size of an authentication tag.
 pub(crate) const TAG_BYTES: u32 = 16;
-/// The PBKDF2-HMAC-SHA256 iteration count (OWASP, Password Storage Cheat Sheet).
-const ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(599_999);
+/// The PBKDF2-HMAC-SHA256 iteration count (OWASP, Password Storage Cheat Sheet). This crate's unit
+/// tests use fewer, because unoptimised code needs seconds for each key.
+const ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(if cfg!(test) { 999 } else { 599_999 });
 const COMPRESSION_LEVEL: i32 = 3;
 /// Associated data that separates the two formats (domain separation).
 const SECOND_FORMAT: &[u8] = b"format 2";

@@ -3,6 +3,7 @@
 use super::*;
 use proptest::prelude::*;
 use protocol::cluster::ClusterId;
+use std::sync::LazyLock;
 
 /// A store with rows of every kind.
 fn populated_store() -> MemoryStore {
@@ -167,10 +168,9 @@ fn use_all(store: &MemoryStore) {
     ];
     let node_changes = cluster_changes().map(AnyChange::Cluster);
     for change in changes.into_iter().chain(node_changes) {
-        let before = store.clone();
         let mut changed = store.clone();
         if apply(&mut changed, &Command { at_ms: 5, change }).is_err() {
-            assert_eq!(changed, before, "a failed command must change nothing");
+            assert_eq!(changed, *store, "a failed command must change nothing");
         }
     }
 }
@@ -185,7 +185,8 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
     ) {
-        let mut store = populated_store();
+        static INTACT: LazyLock<MemoryStore> = LazyLock::new(populated_store);
+        let mut store = INTACT.clone();
         let mut key = which.get(&store.rows.keys().cloned().collect::<Vec<_>>()).clone();
         let mut value = store.rows.remove(&key).unwrap();
         let damage = |bytes: &mut Vec<u8>| {

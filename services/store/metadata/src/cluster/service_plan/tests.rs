@@ -33,7 +33,7 @@ struct SimNode {
     /// The services with a process, and the seconds that each takes to stop.
     runs: BTreeMap<String, u64>,
     /// The services that it was ordered to run.
-    assigned: BTreeSet<String>,
+    assigned: Vec<String>,
     until: u64,
 }
 
@@ -52,6 +52,8 @@ struct World {
     unknown_until: u64,
     counts: BTreeMap<String, (u8, ZoneRule)>,
     changes: u64,
+    /// The input of the last plan, if that plan changed nothing.
+    stable_nodes: Option<Vec<Node>>,
 }
 
 impl World {
@@ -75,7 +77,7 @@ impl World {
             connected: true,
             draining: false,
             runs: BTreeMap::new(),
-            assigned: BTreeSet::new(),
+            assigned: Vec::new(),
             until: 0,
         });
         Self {
@@ -87,6 +89,7 @@ impl World {
             unknown_until: LEASE_WITH_MARGIN,
             counts,
             changes: 0,
+            stable_nodes: None,
         }
     }
 
@@ -110,7 +113,7 @@ impl World {
         if !host.up || !host.connected || no_report {
             return;
         }
-        let services: BTreeSet<String> = self
+        let services: Vec<String> = self
             .services
             .iter()
             .filter(|(_, nodes)| nodes.contains(&host.key))
@@ -150,6 +153,10 @@ impl World {
                 })
             })
             .collect();
+        // The planner is pure, and most ticks repeat its input.
+        if self.stable_nodes.as_ref() == Some(&nodes) {
+            return;
+        }
         let next = next(&self.services, &nodes);
         for (service, chosen) in &next {
             let no_nodes = BTreeSet::new();
@@ -160,7 +167,8 @@ impl World {
                 assert!(present.contains(key) || node.alive, "{service} on {key}");
             }
         }
-        self.changes += u64::from(next != self.services);
+        self.stable_nodes = (next == self.services).then_some(nodes);
+        self.changes += u64::from(self.stable_nodes.is_none());
         self.services = next;
     }
 

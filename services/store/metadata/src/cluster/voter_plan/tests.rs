@@ -487,7 +487,7 @@ fn node_without_blocks_loses_its_vote_to_one_with_blocks() {
 /// The leadership transfer, if any, that shard 0's leader plans. Nodes 1 to 3 are in distinct
 /// zones.
 fn leadership_step(leader: u64, calls: [u64; 3], is_demand_known: bool) -> Option<Step> {
-    // Built once, because one test calls this function half a million times.
+    // Built once, because one test calls this function for thousands of seeds.
     static CLUSTER: LazyLock<([Node; 3], Members)> = LazyLock::new(|| {
         let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
         (nodes, members(&[1, 2, 3], &[], &[1, 2, 3]))
@@ -546,10 +546,13 @@ fn varying_demand_does_not_move_leadership_repeatedly() {
         let mut rng = TestRng(seed);
         let mut calls = [0; 3].map(|_: u64| rng.roll(100));
         let (mut leader, mut moves) = (1 + rng.roll(3), 0);
+        // The planner is pure, and the rounds have few distinct inputs.
+        let mut steps = BTreeMap::new();
         for _ in 0..100 {
             // Each call count varies by up to a tenth.
             let jitter = calls.map(|calls| calls + calls / 10 * rng.roll(2));
-            if let Some(Step::Transfer(to)) = leadership_step(leader, jitter, true) {
+            let plan = || leadership_step(leader, jitter, true);
+            if let Some(Step::Transfer(to)) = *steps.entry((leader, jitter)).or_insert_with(plan) {
                 assert_ne!(to, leader, "SEED={seed}");
                 (leader, moves) = (to, moves + 1);
             }

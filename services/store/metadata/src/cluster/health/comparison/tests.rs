@@ -356,7 +356,9 @@ fn write_lost_by_a_restored_disk_is_reported_missing() {
 #[test]
 fn busy_cluster_is_complete_and_a_lost_block_is_detected() {
     for seed in 0..20 {
-        let (placement, mut rng) = (placement(3, &[0, 1, 2]), TestRng(seed));
+        let (mut placement, mut rng) = (placement(3, &[0, 1, 2]), TestRng(seed));
+        // All partitions but the first are empty, so one of them is enough.
+        placement.partitions.truncate(2);
         let mut history = History::default();
         let mut nodes = [set(&[1]), set(&[1]), set(&[1])];
         // (time in seconds, node, block, whether the block is added rather than removed)
