@@ -310,8 +310,10 @@ struct Records {
 
 impl Records {
     async fn read(console: &ReadOnlyConsole) -> Result<Self, CommandError> {
-        let (members, entries) = tokio::join!(members(console), vault::list(console, PREFIX));
-        let ((own, others), entries) = (members?, entries?);
+        // In this order: on a new node, the vault responds only after the join. A list of members
+        // from before it would hide the records of all other nodes.
+        let entries = vault::list(console, PREFIX).await?;
+        let (own, others) = members(console).await?;
         let record_of = |member: &Member| -> Option<Record> {
             let name = format!("{PREFIX}{}", member.key);
             let entry = entries.iter().find(|entry| entry.name == name)?;
