@@ -175,11 +175,18 @@ def test_damage_is_resolved_by_deleting_the_file(tmp_path):
 
 @pytest.mark.long
 def test_lost_end_of_the_log_is_reported(tmp_path):
-    with Home.start(web_domains=[]) as home:
+    """Uses `backup now`: `backup create` flushes the volume, so its log ends with a small commit record."""
+    (usb := tmp_path / "usb").mkdir()
+    (config := tmp_path / "node.toml").write_text(f'[backup]\ntarget = "{usb}"\n')
+    with Home.start(web_domains=[], options=["--config", str(config)]) as home:
+        wait_for_backup(home, "backup_problem")
         install(home, "wiki", shell_image(tmp_path / "wiki.tar"), *OPTIONS)
-        usb = tmp_path / "usb"
         overwrite = "dd if=/dev/urandom of=/srv/file bs=40k count=1 oflag=direct conv=notrunc"
         run(home, f"{overwrite}; sync")
+
+        def back_up():
+            home.run_json("backup", "now", "--new")
+            wait_for_backup(home)
 
         def large_newest_record():
             newest = home.s3.list_objects_v2(Bucket=BUCKET, Prefix="data/log/")["Contents"][-1]
@@ -187,11 +194,11 @@ def test_lost_end_of_the_log_is_reported(tmp_path):
 
         def attempt():
             """The new packs of a backup, unless the journal has written a later record."""
-            home.run_json("backup", usb)
+            back_up()
             packs = set(usb.glob("packs/*/*"))
             run(home, f"{overwrite}; sleep 2")
             key = large_newest_record()
-            home.run_json("backup", usb)
+            back_up()
             return key and large_newest_record() == key and set(usb.glob("packs/*/*")) - packs
 
         damage_largest(wait_until(attempt, 120, "a backup that adds one large record"), 20_000)
