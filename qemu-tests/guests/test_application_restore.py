@@ -175,7 +175,7 @@ def test_damage_is_resolved_by_deleting_the_file(tmp_path):
 
 @pytest.mark.long
 def test_lost_end_of_the_log_is_reported(tmp_path):
-    """Uses `backup now`: `backup create` flushes the volume, so its log ends with a small commit record."""
+    """Uses `backup now`, because the flush of `backup create` appends small records."""
     (usb := tmp_path / "usb").mkdir()
     (config := tmp_path / "node.toml").write_text(f'[backup]\ntarget = "{usb}"\n')
     with Home.start(web_domains=[], options=["--config", str(config)]) as home:
