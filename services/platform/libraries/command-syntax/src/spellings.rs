@@ -16,6 +16,7 @@
 //! The table is text, because every process would have to relocate an array of strings.
 
 use protocol::inspect::SECRET_ARGUMENTS;
+use std::sync::OnceLock;
 
 const TABLE: &str = include_str!("spellings.txt");
 
@@ -46,6 +47,14 @@ pub struct Spelling {
 impl Place {
     /// The rows of the table that apply here.
     pub fn spellings(self) -> impl Iterator<Item = Spelling> {
+        static HOST: OnceLock<Vec<Spelling>> = OnceLock::new();
+        static NODE: OnceLock<Vec<Spelling>> = OnceLock::new();
+        let rows = if self == Self::Host { &HOST } else { &NODE };
+        let rows = rows.get_or_init(|| self.parse_table().collect());
+        rows.iter().copied()
+    }
+
+    fn parse_table(self) -> impl Iterator<Item = Spelling> {
         TABLE.lines().filter_map(move |line| {
             let (line, implied) = line
                 .split_once(" + ")
