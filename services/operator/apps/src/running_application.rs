@@ -49,6 +49,19 @@ pub(crate) fn choose_container(server: &Server, service: Option<&String>) -> Res
     }
 }
 
+/// Performs a request that only waits, and repeats it if a failover interrupts it.
+pub(crate) fn wait(data: &Path, name: &str, request: &Request, limit: Duration) -> Result<()> {
+    let begin = Instant::now();
+    loop {
+        match call(data, name, request, &[], Some(limit)) {
+            Err(Error::Request(_, requests::Error::Interrupted)) if begin.elapsed() < limit => {
+                std::thread::sleep(POLL_INTERVAL)
+            }
+            result => return result.map(drop),
+        }
+    }
+}
+
 /// Performs a request at most once. Starts the init or the proxy if it is idle.
 pub(crate) fn call(
     data: &Path,

@@ -10,16 +10,14 @@ use crate::commands::list::crash_loops;
 use crate::commands::logs::container_tail;
 use crate::flush::wait_for_write_lag;
 use crate::progress::notice;
-use crate::running_application::call;
+use crate::running_application::{call, wait};
 use crate::{Error, Result};
 use containers::requests::{self, Request};
 use node_client::output::Output;
 use node_client::running_node::{ServiceList, field};
 use servers::{Difference, Installation, KeptSources, KeptVersion, PartialUpdate, Server, Version};
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
-
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+use std::time::Duration;
 
 impl Installer<'_> {
     /// Says what the staged version restarts. Installs it, unless it needs a new sandbox.
@@ -254,16 +252,7 @@ impl Installer<'_> {
             names: names.clone(),
             period,
         };
-        let (begin, limit) = (Instant::now(), timeout + 2 * period);
-        loop {
-            match call(self.data, &new.name, &request, &[], Some(limit)) {
-                // A failover says nothing about the new version.
-                Err(Error::Request(_, requests::Error::Interrupted)) if begin.elapsed() < limit => {
-                    std::thread::sleep(RETRY_DELAY)
-                }
-                result => return result.map(drop),
-            }
-        }
+        wait(self.data, &new.name, &request, timeout + 2 * period)
     }
 
     /// Commits the files and settings of `old` again, unless another command has followed `failed`.

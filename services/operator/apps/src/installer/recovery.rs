@@ -2,7 +2,8 @@
 
 use super::replicated::Placement;
 use super::{APPLICATION_TIMEOUT, Installer};
-use crate::running_application::{call, find};
+use crate::progress::notice;
+use crate::running_application::{find, wait};
 use crate::{Error, Result};
 use containers::requests::Request;
 use node_client::running_node::{ServiceList, field};
@@ -33,6 +34,7 @@ impl Installer<'_> {
 
     /// Returns when `old` serves with healthy containers, or when another command has changed it.
     fn wait_recovered(&self, old: &Server) -> Result<()> {
+        notice("Waiting until the previous version runs again.\n");
         let begin = Instant::now();
         while !self.has_restarted(old)? {
             if find(self.data, &old.name)? != *old {
@@ -56,22 +58,17 @@ impl Installer<'_> {
         }
         let running = names.iter().filter(|name| !old.run_state.stops(name));
         let request = Request::WaitUp(running.cloned().collect());
-        call(
-            self.data,
-            &old.name,
-            &request,
-            &[],
-            Some(APPLICATION_TIMEOUT),
-        )
-        .map(drop)
+        let time_left = APPLICATION_TIMEOUT.saturating_sub(begin.elapsed());
+        wait(self.data, &old.name, &request, time_left.max(POLL_INTERVAL))
     }
 
     fn has_restarted(&self, old: &Server) -> Result<bool> {
         if let Some(volume) = old.volume {
             // The leader may still have a report of the trial, whose serial is higher.
-            return Ok(Placement::fetch(self.data)?
-                .of(&old.name)
-                .is_some_and(|one| one.is_serving && one.serial == volume.serial));
+            return Ok(Placement::fetch(self.data).is_ok_and(|all| {
+                all.of(&old.name)
+                    .is_some_and(|one| one.is_serving && one.serial == volume.serial)
+            }));
         }
         if self.is_failing(old)? {
             return Err(Error::NotRestarted);
