@@ -3,9 +3,7 @@ write."""
 
 import itertools
 import os
-import shutil
 import signal
-import subprocess
 import time
 
 import pytest
@@ -14,7 +12,7 @@ from cluster import Writers
 from home import wait_until
 from homes import Homes
 from replicated import FAILOVER_TIMEOUT, owner
-from small_disk import small_disk
+from small_disk import fill_until_free, small_disk
 from variants import long
 from workloads import Bank, Files, check_file_system, install_workloads
 
@@ -101,7 +99,7 @@ def test_no_acknowledged_commit_is_lost(faults, duration_s, rng, report):
 def test_full_disk_of_the_running_node_loses_nothing(report):
     def full_disk(homes, bank, number):
         assert number == 0
-        subprocess.run(["fallocate", "-l", str(shutil.disk_usage(disk).free - 65_536), disk / "filler"], check=True)
+        fill_until_free(disk / "filler", 65_536)
         time.sleep(20)
         seconds = bank.wait_for_commits(others(number))
         (disk / "filler").unlink()

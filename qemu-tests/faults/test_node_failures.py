@@ -4,7 +4,6 @@ full disk, damaged blocks, a damaged database."""
 import os
 import re
 import shutil
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,7 +14,7 @@ from cluster import SHARDS, Cluster
 from faults import PROCESSES
 from home import START_TIMEOUT, STOP_TIMEOUT, wait_until
 from samples import MIB, bytes_of, keys_of
-from small_disk import small_disk
+from small_disk import fill_until_free, small_disk
 
 RECOVERY_TIMEOUT = 120
 LOG_BYTES_RETAINED = 3 * MIB
@@ -238,8 +237,7 @@ def test_full_node_hands_over_its_votes_and_discards_its_shards():
         cluster.apply_layout(3)
         full.put("small", b"in the metadata")
         with full.without_restarts():
-            size = shutil.disk_usage(disk).free - 42 * MIB  # Leaves just under half of the reserve.
-            subprocess.run(["fallocate", "-l", str(size), disk / "filler"], check=True)
+            fill_until_free(disk / "filler", 42 * MIB)  # Just under half of the reserve.
             wait_until(lambda: "replication is paused" in full.log(), RECOVERY_TIMEOUT, "the node protects its disk")
             cluster.assign(cluster.add(zone="z3"))
             assert cluster[0].trousseau("layout", "apply").returncode == 0
@@ -275,12 +273,7 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         def free():
             return shutil.disk_usage(disk).free
 
-        def fill_until_free(free_bytes):
-            """Fills the disk until only this number of bytes is free."""
-            filler.touch()
-            subprocess.run(["fallocate", "-l", str(filler.stat().st_size + free() - free_bytes), filler], check=True)
-
-        fill_until_free(reserve * 3 // 4)
+        fill_until_free(filler, reserve * 3 // 4)
         for number in range(30):
             put(cluster[number % 2], f"during/{number}", [2_000, 40_000, MIB, 5 * MIB][number % 4])
         for size in (2_000, 40_000, MIB, 30 * MIB):
@@ -298,7 +291,7 @@ def test_full_disk_of_a_node_does_not_block_the_others(report):
         # A block that is read twice in a short time is kept for a third read.
         wait_until(lambda: free() > free_before - 4 * MIB, RECOVERY_TIMEOUT, "its space is free again")
         # If that part of the reserve is used up, too, large blocks pass through memory.
-        fill_until_free(8 * MIB)
+        fill_until_free(filler, 8 * MIB)
         put(full, "during/last", MIB)
         with ThreadPoolExecutor(len(large)) as threads:
             assert all(threads.map(lambda key: full.get(key) == expected[key], large))

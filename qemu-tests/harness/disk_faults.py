@@ -6,11 +6,11 @@ in between.
 """
 
 import os
-import subprocess
 import time
 from contextlib import suppress
 
 from samples import KIB, MIB
+from small_disk import fill_until_free
 
 KINDS = ["pages", "blocks", "bytes", "inodes", "copies"]
 PAGE = 4 * KIB
@@ -106,11 +106,8 @@ class DiskFault:
     def damage_bytes(self):
         filler = self.disk.path / "filler"
         self.fillers.append(filler)
-        free = os.statvfs(self.disk.path)
         left = self.rng.choice(FREE_BYTES)
-        subprocess.run(
-            ["fallocate", "-l", str(max(PAGE, free.f_bavail * free.f_frsize - left)), filler], capture_output=True
-        )
+        fill_until_free(filler, left)
         self.log(f"{left} bytes are free on its disk")
 
     def damage_inodes(self):

@@ -5,6 +5,8 @@ restored.
         …
 """
 
+import errno
+import os
 import shutil
 import subprocess
 import tempfile
@@ -77,6 +79,17 @@ class Disk:
     def close(self):
         self._unmount()
         shutil.rmtree(self.directory)
+
+
+def fill_until_free(filler, free_bytes):
+    """Creates or extends a file until its disk has at most this number of bytes free."""
+    try:
+        with filler.open("ab") as file:
+            os.posix_fallocate(file.fileno(), file.tell(), max(1, shutil.disk_usage(filler).free - free_bytes))
+    except OSError as error:
+        # A node has written meanwhile. The file keeps what was left.
+        if error.errno != errno.ENOSPC:
+            raise
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from cluster import Cluster, Writers
 from home import Home, program, wait_until
 from ports import free_port
 from samples import MIB, bytes_of, refused
-from small_disk import small_disk
+from small_disk import fill_until_free, small_disk
 from test_upgrade import default_client, install, with_own_program
 from variants import long
 
@@ -83,8 +83,7 @@ class Year(Cluster):
 
     def fill_and_free(self, disk):
         """Another program fills most of the disk, and a large upload fills the rest."""
-        usage = shutil.disk_usage(disk)
-        subprocess.run(["fallocate", "-l", str(usage.free - usage.total // 8 - 150 * MIB), disk / "other"], check=True)
+        fill_until_free(disk / "other", shutil.disk_usage(disk).total // 8 + 150 * MIB)
         self[0].put("film", bytes_of(160 * MIB))
         assert self.advice("The disk of n2 has").startswith("Delete objects")
         self[0].s3.delete_object(Bucket="home", Key="film")

@@ -2,12 +2,12 @@
 
 import re
 import shutil
-import subprocess
 import time
 
 from home import REPOSITORY
 from outside import DOMAIN
 from samples import KIB, MIB, bytes_of, refused
+from small_disk import fill_until_free
 
 from .volunteer import ARCHIVIST
 
@@ -70,7 +70,7 @@ def full_disk(club):
     with club.event("full disk") as alert:
         computer = club.rng.choice(club.world.homes)
         filler = computer.disk.path / "films"
-        subprocess.run(["fallocate", "-l", str(shutil.disk_usage(filler.parent).free - 64 * KIB), filler], check=True)
+        fill_until_free(filler, 64 * KIB)
         finding = alert(f"The disk of {computer.name} has")
         club.wait_for_clients()
         with computer.network.entered():
