@@ -234,13 +234,16 @@ impl<D: Disk> Replication<D> {
     /// The other nodes in the order in which a read asks them:
     ///
     /// 1. The replicas, by round trip time. If it is unknown, replicas in this zone come first.
-    /// 2. All other nodes.
+    /// 2. The replicas that have not answered their last call, because each costs a hedge delay.
+    /// 3. All other nodes.
     ///
     /// Replicas at about the same distance alternate from block to block, to share the load on
     /// their uplinks.
     pub(super) fn nodes_by_distance(&self, replicas: &ReplicaSet, id: &BlockId) -> Vec<u8> {
         let mut nodes = replicas.others();
-        let round_trip = |node: u8| self.transfer_queue(replicas.name(node)).round_trip();
+        let queue = |node: u8| self.transfer_queue(replicas.name(node));
+        let is_unreachable = |node: u8| queue(node).is_unreachable.get();
+        let round_trip = |node: u8| queue(node).round_trip().filter(|_| !is_unreachable(node));
         let nearest = nodes.iter().filter_map(|node| round_trip(*node)).min();
         nodes.sort_by_cached_key(|node| {
             let measured = round_trip(*node);
@@ -249,6 +252,7 @@ impl<D: Disk> Replication<D> {
             // The bytes of an id are evenly distributed.
             let tie_breaker = id.0.get(usize::from(*node) % id.0.len());
             (
+                is_unreachable(*node),
                 measured.is_none() && !replicas.is_in_own_zone(*node),
                 farther,
                 tie_breaker,

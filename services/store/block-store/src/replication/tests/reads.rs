@@ -123,6 +123,25 @@ fn read_skips_slow_nodes() {
 }
 
 #[test]
+fn silent_replica_is_asked_last_until_it_answers() {
+    run(async {
+        let cluster = Cluster::of(4).await;
+        cluster.set_placement(1, THREE, None).await;
+        let (gateway, id) = (cluster.replication(3), BlockId([7; 32]));
+        let replicas = gateway.replicas(&id).unwrap();
+        let order_with = async |delays_ms: [u64; 3]| {
+            let delays = (0..).map(name).zip(delays_ms.map(Duration::from_millis));
+            cluster.network.delays.borrow_mut().extend(delays);
+            gateway.measure_peers().await;
+            gateway.nodes_by_distance(&replicas, &id)
+        };
+        assert_eq!(order_with([10, 300, 900]).await, [0, 1, 2]);
+        assert_eq!(order_with([60_000, 300, 900]).await, [1, 2, 0]);
+        assert_eq!(order_with([10, 300, 900]).await, [0, 1, 2]);
+    });
+}
+
+#[test]
 fn read_is_not_hedged_while_data_arrives() {
     run(async {
         for (rate, expected_gets) in [(100_000, 1), (10, 4)] {
