@@ -128,6 +128,9 @@ fn silent_replica_is_asked_last_until_it_answers() {
         let cluster = Cluster::of(4).await;
         cluster.set_placement(1, THREE, None).await;
         let (gateway, id) = (cluster.replication(3), BlockId([7; 32]));
+        // A real placement does not list the gateway.
+        let without_gateway = placement(3, 2, 3, THREE, None);
+        gateway.set_placement(without_gateway).await.unwrap();
         let replicas = gateway.replicas(&id).unwrap();
         let order_with = async |delays_ms: [u64; 3]| {
             let delays = (0..).map(name).zip(delays_ms.map(Duration::from_millis));
