@@ -1,7 +1,7 @@
 //! Incoming sessions, from accept(2) to the response. Their limits ensure that non-members cannot
 //! block members.
 
-use super::session::{FirstRecord, Session, present_ticket};
+use super::session::{FirstRecord, Session};
 use super::{Identity, MeshError};
 use crate::sockets;
 use protocol::addresses::subscriber;
@@ -11,7 +11,7 @@ use protocol::mesh::{OpenRemote, Ticket};
 use protocol::tls::SessionKeys;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -65,9 +65,6 @@ struct IncomingSession {
 }
 
 enum Stage {
-    /// Connecting to a member that has requested a reverse connection, in order to present this
-    /// ticket.
-    CallingBack(Ticket),
     /// Waiting for a ticket, or for the start of a handshake.
     Accepted,
     /// The peer has presented this ticket.
@@ -120,17 +117,16 @@ impl IncomingSessions {
         problems
     }
 
-    /// Connects to a member at its request. After the ticket, the connection is treated like an
-    /// accepted one.
-    pub(super) fn call_back(
+    /// Adds a connection that this node has opened at a member's request. The member is the TLS
+    /// client, as on an accepted one.
+    pub(super) fn add_callback(
         &mut self,
-        address: SocketAddr,
-        ticket: Ticket,
+        socket: OwnedFd,
+        address: IpAddr,
         identity: &Identity,
         now: Instant,
     ) -> Result<(), MeshError> {
-        let (socket, stage) = (sockets::dial(address)?, Stage::CallingBack(ticket));
-        self.add(socket, (address.ip(), false), stage, identity, now)
+        self.add(socket, (address, false), Stage::Handshake, identity, now)
     }
 
     fn add(
@@ -218,7 +214,7 @@ impl IncomingSessions {
                 Stage::Accepted | Stage::Handshake => entry.session.poll_flags(),
                 // The peer must not send anything before the response.
                 Stage::Requested { .. } | Stage::Presented(_) => return None,
-                Stage::CallingBack(_) | Stage::Answered(_) => PollFlags::OUT,
+                Stage::Answered(_) => PollFlags::OUT,
             };
             Some(PollFd::from_borrowed_fd(entry.session.as_fd(), poll_flags))
         });
@@ -256,12 +252,6 @@ impl IncomingSession {
         mut authorize: impl FnMut(&NodeKey, &OpenRemote) -> Authorization,
         now: Instant,
     ) -> Result<bool, MeshError> {
-        if let Stage::CallingBack(ticket) = self.stage
-            && sockets::is_connected(self.session.as_fd())?
-        {
-            present_ticket(self.session.as_fd(), ticket)?;
-            self.stage = Stage::Handshake;
-        }
         if let Stage::Accepted = self.stage {
             match self.session.receive_first_record()? {
                 Some(FirstRecord::Ticket(ticket)) => {

@@ -7,6 +7,7 @@ use crate::sockets;
 use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, Ticket};
 use protocol::paths::Path;
+use protocol::text::os_error;
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
@@ -23,17 +24,7 @@ impl Mesh {
             LinkMessage::ForwardGossip { to, datagram } => {
                 self.links.send(&to, &LinkMessage::Gossip(datagram));
             }
-            LinkMessage::CallBack(ticket) => {
-                // Only an address that this node has verified is used, never one from the request.
-                let address = self.links.direct_address(&sender)?;
-                if let Err(error) = self
-                    .incoming
-                    .call_back(address, ticket, &self.identity, now)
-                {
-                    let why = format!("cannot connect back to {address}: {error}");
-                    self.log_problem(&format!("callback to {sender}"), &why);
-                }
-            }
+            LinkMessage::CallBack(ticket) => self.callbacks.add(sender, ticket, now),
             LinkMessage::Relay { ticket, to } => {
                 let is_accepted = self.prepare_crossing((sender, ticket), to, now);
                 let reply = LinkMessage::Relaying {
@@ -50,6 +41,19 @@ impl Mesh {
             LinkMessage::Ping | LinkMessage::Pong | LinkMessage::View(_) => {}
         }
         None
+    }
+
+    pub(super) fn advance_callbacks(&mut self, now: Instant) {
+        // Only an address that this node has verified is used, never one from the request.
+        let address_of = |member: &NodeKey| self.links.direct_address(member);
+        for ((member, address), connected) in self.callbacks.advance(address_of, now) {
+            let (incoming, identity) = (&mut self.incoming, &self.identity);
+            let add = |socket| incoming.add_callback(socket, address.ip(), identity, now);
+            if let Err(error) = connected.and_then(add) {
+                let why = format!("cannot connect back to {address}: {}", os_error(&error));
+                self.log_problem(&format!("callback to {member}"), &why);
+            }
+        }
     }
 
     /// Runs on the relaying node: expects the requester's connection, and asks `to` to connect too.

@@ -6,6 +6,7 @@
 //! block members.
 
 mod address_change;
+mod callbacks;
 mod candidates;
 mod crossings;
 mod identity;
@@ -29,6 +30,7 @@ pub(crate) use kernel::TlsBackend;
 pub use kernel::test_kernel_tls;
 pub(crate) use outgoing::{Dial, Purpose};
 
+use callbacks::Callbacks;
 use crossings::Crossings;
 use incoming::{AcceptedConnection, IncomingSessions};
 use links::Links;
@@ -129,6 +131,7 @@ pub(crate) struct Mesh {
     roster: Option<Roster>,
     incoming: IncomingSessions,
     calls: Vec<Outgoing>,
+    callbacks: Callbacks,
     pub(crate) links: Links,
     crossings: Crossings,
     last_problems: BTreeMap<String, String>,
@@ -147,6 +150,7 @@ impl Mesh {
             roster: None,
             incoming: IncomingSessions::default(),
             calls: Vec::new(),
+            callbacks: Callbacks::default(),
             last_problems: BTreeMap::new(),
             unknown_lines: (Instant::now(), 0),
         }
@@ -334,6 +338,7 @@ impl Mesh {
             }
             events.push(Event::LinksTested(tested));
         }
+        self.advance_callbacks(now);
         if self.links.refresh(self.roster.as_ref(), now) {
             for call in &mut self.calls {
                 call.reroute(&mut self.links);
@@ -445,11 +450,13 @@ impl Mesh {
     ) -> impl Iterator<Item = PollFd<'a>> {
         let calls = self.calls.iter().filter_map(Outgoing::poll_fd);
         let sessions = self.incoming.poll_set(listener).chain(calls);
-        sessions.chain(self.links.poll_set())
+        sessions
+            .chain(self.callbacks.poll_set())
+            .chain(self.links.poll_set())
     }
 
-    /// The next deadline of a session or of a link test. For the other timers of links, the bus's
-    /// heartbeat wakes it often enough.
+    /// The next deadline of a session or of a link test. For the other timers, the bus's heartbeat
+    /// wakes it often enough.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let calls = self.calls.iter().map(|call| call.until);
         let sessions = calls.chain(self.incoming.deadline());
