@@ -158,21 +158,23 @@ impl<D: Disk> Replication<D> {
             return Err(error);
         };
         let nodes = self.nodes_by_distance(&replicas, &block.id).into_iter();
-        let is_usable = |name: &&str| {
-            self.supports_parts(name) && !self.transfer_queue(name).is_unreachable.get()
-        };
-        let Some(node) = nodes.map(|node| replicas.name(node)).find(is_usable) else {
-            return Err(error);
-        };
-        let call = CopyCall::GetPart {
-            block,
-            offset,
-            length,
-            repair: false,
-        };
-        match tokio::time::timeout(HEDGE_DELAY_MAX, self.call_peer(node, call, FETCH_TIMEOUT)).await
-        {
-            Ok(Ok(CopyAnswer::Part { bytes, .. })) => Ok(bytes),
+        let nodes = nodes.map(|node| replicas.name(node)).filter(|node| {
+            self.supports_parts(node) && !self.transfer_queue(node).is_unreachable.get()
+        });
+        let part = self.ask_hedged(nodes, length, async |node| {
+            let call = CopyCall::GetPart {
+                block,
+                offset,
+                length,
+                repair: false,
+            };
+            match self.call_peer(node, call, FETCH_TIMEOUT).await? {
+                CopyAnswer::Part { bytes, .. } => Ok(bytes),
+                _ => Err(unexpected_response()),
+            }
+        });
+        match tokio::time::timeout(HEDGE_DELAY_MAX, part).await {
+            Ok(Ok(bytes)) => Ok(bytes),
             _ => Err(error),
         }
     }
@@ -187,19 +189,28 @@ impl<D: Disk> Replication<D> {
             length => Lane::of(length, false),
         };
         let _room = self.fetch_budgets.get(lane).admit(block.length).await;
+        let nodes = self.nodes_by_distance(replicas, &block.id).into_iter();
+        let nodes = nodes.map(|node| replicas.name(node));
+        let fetch = async |node: &str| self.fetch_from(node, block, lane).await;
+        self.ask_hedged(nodes, block.length, fetch).await
+    }
+
+    /// Asks one node after the other for `length` bytes, and returns the first success.
+    async fn ask_hedged<'a, T>(
+        &self,
+        nodes: impl Iterator<Item = &'a str>,
+        length: u32,
+        ask: impl AsyncFn(&str) -> Result<T, PeerError>,
+    ) -> Result<T, BlockError> {
         let mut requests = FuturesUnordered::new();
         let mut errors = FetchErrors::default();
-        let request = |node: u8| {
-            let name = replicas.name(node).to_owned();
-            async move { (node, self.fetch_from(&name, block, lane).await) }
-        };
         // The bytes that must arrive in each hedge delay.
-        let progress_bytes_min = u64::from(block.length.div_ceil(HEDGE_DELAYS_MAX)).max(1);
-        for node in self.nodes_by_distance(replicas, &block.id) {
-            let name = replicas.name(node);
-            let hedge_delay = self.hedge_delay(name, block.length);
+        let progress_bytes_min = u64::from(length.div_ceil(HEDGE_DELAYS_MAX)).max(1);
+        for name in nodes {
+            let hedge_delay = self.hedge_delay(name, length);
             let mut received = self.peers.bytes_received(name);
-            requests.push(request(node));
+            let ask = &ask;
+            requests.push(async move { (name, ask(name).await) });
             let next_check = tokio::time::sleep(hedge_delay);
             tokio::pin!(next_check);
             // Ask the next node if this one sends nothing, or if all nodes that were asked have
@@ -208,7 +219,7 @@ impl<D: Disk> Replication<D> {
                 tokio::select! {
                     Some((node, found)) = requests.next() => match found {
                         Ok(found) => return Ok(found),
-                        Err(error) => errors.add(replicas.name(node), error),
+                        Err(error) => errors.add(node, error),
                     },
                     () = &mut next_check => {
                         let now = self.peers.bytes_received(name);
@@ -225,7 +236,7 @@ impl<D: Disk> Replication<D> {
         while let Some((node, found)) = requests.next().await {
             match found {
                 Ok(found) => return Ok(found),
-                Err(error) => errors.add(replicas.name(node), error),
+                Err(error) => errors.add(node, error),
             }
         }
         Err(errors.into())
