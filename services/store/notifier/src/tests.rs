@@ -14,6 +14,7 @@ use crate::alerts::AlertTiming;
 use crate::delivery::Timing;
 use fixture::{Behaviour, Fixture, WebhookServer, timing};
 use protocol::metadata::EventId;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
@@ -303,5 +304,40 @@ fn alert_waits_again_when_its_duty_returns() {
             assert_eq!(server.requests.get(), sent);
             tokio::time::sleep(delays.delay_max).await;
         }
+    });
+}
+
+#[test]
+fn alerts_without_a_quorum_are_merged_with_the_stored_ones() {
+    check(|fixture| async move {
+        let server = WebhookServer::start(|_| Behaviour::Status(200)).await;
+        fixture.add_webhook("phone", server.address, 0, 0);
+        let stored = r#"{"disk": {"level": "degraded", "what": "The disk is full."}}"#;
+        fixture.note.replace(stored.into());
+        let delays = AlertTiming {
+            settle_delay: Duration::ZERO,
+            ..AlertTiming::production()
+        };
+        let mut alerts = fixture.alerts("phone", delays);
+        fixture.lacks_quorum.set(true);
+        alerts.poll().await;
+        assert_eq!(server.requests.get(), 0);
+        tokio::time::pause();
+        tokio::time::advance(delays.duty_timeout).await;
+        tokio::time::resume();
+        alerts.poll().await;
+
+        fixture.lacks_quorum.set(false);
+        alerts.poll().await;
+        alerts.poll().await;
+        let [alone, merged] = &server.accepted.take()[..] else {
+            panic!("{} alerts", server.requests.get());
+        };
+        assert_eq!(
+            alone.body["new"][0]["what"],
+            "The application is not serving."
+        );
+        assert_eq!(merged.body["new"], json!([]));
+        assert_eq!(merged.body["over"], json!(["The disk is full."]));
     });
 }

@@ -7,7 +7,8 @@ use outside::Tls;
 use protocol::Channel;
 use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
 use protocol::metadata::{
-    Answer, Call, EVENTS_PAGE_MAX, Event, EventId, EventKind, Metadata, Operation, Reply,
+    Answer, Call, EVENTS_PAGE_MAX, Event, EventId, EventKind, Metadata, MetadataError, Operation,
+    Reply,
 };
 use protocol::monitor::{self, Finding, Findings, ReportAnswer, Reports};
 use protocol::wire::{self, Conversation, Numbered};
@@ -50,6 +51,9 @@ pub(super) struct Fixture {
     addresses: RefCell<BTreeMap<String, SocketAddr>>,
     /// Another notifier has the duty to deliver.
     pub(super) another_delivers: Cell<bool>,
+    /// The note of the duty. An empty one does not replace it.
+    pub(super) note: RefCell<String>,
+    pub(super) lacks_quorum: Cell<bool>,
     /// How many connections to webhooks the bus was asked for.
     pub(super) connects: Cell<u32>,
 }
@@ -131,12 +135,15 @@ impl Fixture {
     fn metadata(self: &Rc<Self>) -> Channel {
         let fixture = self.clone();
         serve::<Metadata>(move |call: Call| {
-            let reply = fixture.answer(call.operation);
+            let result = match fixture.lacks_quorum.get() {
+                true => Err(MetadataError::NoQuorum),
+                false => Ok(fixture.answer(call.operation)),
+            };
             let left = fixture.hang_ups.get();
             fixture.hang_ups.set(left.saturating_sub(1));
             let answer = Answer {
                 revision: 1,
-                result: Ok(reply),
+                result,
             };
             ((left == 0).then_some(answer), None)
         })
@@ -166,10 +173,14 @@ impl Fixture {
                     .retain(|id, _| !delivered(id));
                 Reply::Done
             }
-            Operation::TakeDuty { note, .. } => Reply::Duty {
-                held: !self.another_delivers.get(),
-                note,
-            },
+            Operation::TakeDuty { note, .. } => {
+                let held = !self.another_delivers.get();
+                if held && !note.is_empty() {
+                    self.note.replace(note);
+                }
+                let note = self.note.borrow().clone();
+                Reply::Duty { held, note }
+            }
             other => panic!("unexpected operation {other:?}"),
         }
     }
