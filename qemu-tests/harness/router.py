@@ -118,10 +118,11 @@ class Router(Network):
         self.run("sysctl", "-qw", "net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.lan.send_redirects=0")
         return host
 
-    def mappings(self):
-        """The protocol and the external port of each IPv4 mapping."""
+    def mappings(self, host=None):
+        """The protocol and the external port of each IPv4 mapping, or of those to one host."""
         rules = self.run("nft", "list", "chain", "inet", "filter", "prerouting_miniupnpd")
-        found = re.findall(r"(0x6|0x11|tcp|udp)\b.* dport (\d+)", rules)
+        target = f" .* to {re.escape(host)}:" if host else ""
+        found = re.findall(rf"(0x6|0x11|tcp|udp)\b.* dport (\d+){target}", rules)
         return {("tcp" if protocol in ("0x6", "tcp") else "udp", int(port)) for protocol, port in found}
 
     def block(self, *ports):

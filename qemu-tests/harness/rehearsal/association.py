@@ -15,6 +15,7 @@ from .volunteer import Volunteer
 from .world import World
 
 FAILOVER_S = 30
+DNS_UPDATE_S = 60
 
 
 class Association:
@@ -82,6 +83,18 @@ class Association:
             return is_open and self.world.internet.records("console") == addresses
 
         self.volunteer.wait(are_current, f"*.{DOMAIN} points to exactly {self.world.public_addresses()}")
+        self.world.lost_addresses.clear()
+
+    def check_address_of(self, lost):
+        """A lost computer keeps its router's ports until they expire, so DNS must omit its home."""
+        router, start = self.world.routers.get(lost.zone), time.monotonic()
+        if router and router.forwards_clients_to(lost):
+            self.world.lost_addresses.add(address := router.public)
+            others = self.world.surviving_addresses()
+            self.volunteer.wait(lambda: self.world.internet.records("console") == others, f"{address} leaves DNS")
+            seconds = time.monotonic() - start
+            self.log(result := f"{address} has left DNS after {seconds:.0f} s")
+            self.expect(seconds <= DNS_UPDATE_S, result)
 
     @contextmanager
     def event(self, name, may_stop=()):

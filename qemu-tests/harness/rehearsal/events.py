@@ -62,6 +62,7 @@ def dead_disk(club):
         computer = club.rng.choice([computer for computer in club.world if computer is not club.world.founder])
         club.world.homes = [other for other in club.world if other is not computer]
         computer.disk.die()
+        club.check_address_of(computer)
         replace(club, computer, alert(f"{computer.name} in zone .* does not answer"))
 
 
@@ -83,6 +84,7 @@ def theft(club):
     with club.event("first node stolen") as alert:
         stolen = club.world.founder
         club.world.cut_power([stolen])
+        club.check_address_of(stolen)
         finding = alert(f"{stolen.name} in zone .* does not answer")
         club.expect("stolen" in finding["do"], f"the advice omits the secrets on the disk: {finding['do']}")
         replace(club, stolen, finding)

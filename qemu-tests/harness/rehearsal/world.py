@@ -53,13 +53,17 @@ class SwitchedHome(Router):
         )
         return computer
 
+    def forwards_clients_to(self, computer):
+        [link] = json.loads(computer.network.run("ip", "-json", "-4", "address", "show", "dev", "lan"))
+        return any(port != computer.mesh_port for _, port in self.mappings(link["addr_info"][0]["local"]))
+
 
 class Computer(Home):
     """A node with its own network interface, disk and copy of the program."""
 
-    def __init__(self, name, zone, network, options):
-        self.network, self.disk = network, RemovableDisk(DISK_MIB)
-        options = ["--name", name, "--zone", zone, *options]
+    def __init__(self, name, zone, network, mesh_port, options):
+        self.network, self.mesh_port, self.disk = network, mesh_port, RemovableDisk(DISK_MIB)
+        options = ["--name", name, "--zone", zone, "--mesh", f"0.0.0.0:{mesh_port}", *options]
         super().__init__(data=self.disk.path / "data", inside=network.inside, options=options)
         self.name, self.zone, self.program = name, zone, self.directory / "trousseau"
         self.install_program()
@@ -120,6 +124,8 @@ class World(LoginCluster):
         self.routers = {zone: SwitchedHome(internet, number) for number, zone in enumerate(self.ZONES[:3], 2)}
         self.sites = self.routers | {self.BEHIND_CARRIER: NatHome(internet, 5, carrier_grade=True)}
         self.sites[self.SLOW].limit_uplink("10mbit")
+        self.lost_addresses = set()
+        """Those of routers that still forward clients to a lost computer."""
         self.lookups = count()
         stack.enter_context(patch("socket.getaddrinfo", self.resolve))
 
@@ -130,10 +136,9 @@ class World(LoginCluster):
     def buy_computer(self, zone):
         """Starts a node, which joins the cluster if there is one."""
         number = next(self.numbers)
-        options = ["--mesh", f"0.0.0.0:{MESH_PORT + 10 * number}", "--open-ports"]
-        options += ["--nameserver", self.internet.nameserver, "--authorities", self.outside.authorities]
+        options = ["--open-ports", "--nameserver", self.internet.nameserver, "--authorities", self.outside.authorities]
         options += ["--join", self.invitation()] if self.homes else []
-        computer = Computer(f"{zone}{number}", zone, self.sites[zone].add_computer(), options)
+        computer = Computer(f"{zone}{number}", zone, self.sites[zone].add_computer(), MESH_PORT + 10 * number, options)
         self.homes.append(self.stack.enter_context(computer).run())
         return computer
 
@@ -167,9 +172,12 @@ class World(LoginCluster):
     def public_addresses(self):
         return sorted(router.public for zone, router in self.routers.items() if self.in_zone(zone))
 
+    def surviving_addresses(self):
+        return [address for address in self.public_addresses() if address not in self.lost_addresses]
+
     def address(self, node):
         """A surviving home, or any if all are off."""
-        addresses = self.public_addresses() or [router.public for router in self.routers.values()]
+        addresses = self.surviving_addresses() or [router.public for router in self.routers.values()]
         return addresses[node % len(addresses)]
 
     def url(self, site):
