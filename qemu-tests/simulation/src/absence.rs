@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// One in this many seeds has an absence, if its cluster can lose a zone.
 const SEED_INTERVAL: u64 = 4;
@@ -30,6 +30,8 @@ const MISSED_KEYS: Range<u64> = 128..140;
 const MISSED_BYTES: u64 = STORED_BYTES + 1;
 /// The traffic of a node's start: elections, audits and comparisons.
 const START_BYTES: u64 = 256 << 10;
+/// The limit for the writes that follow the loss of the zone.
+const FAILOVER_TIME: Duration = Duration::from_secs(30);
 /// How long the traffic is measured during a long absence. No voter is replaced yet.
 const IDLE_TIME: Duration = Duration::from_secs(150);
 /// Voters are replaced after five minutes.
@@ -99,7 +101,13 @@ async fn stay_away(
         )
     };
     let earlier = stored();
-    write(present, MISSED_KEYS, MISSED_BYTES).await;
+    let written = timeout(FAILOVER_TIME, write(present, MISSED_KEYS, MISSED_BYTES));
+    if written.await.is_err() {
+        fail(
+            "writes soon work without one zone",
+            format_args!("not within {FAILOVER_TIME:?}"),
+        );
+    }
     let missed = &stored() - &earlier;
     if is_long {
         let meter = Meter::start(|_| true);

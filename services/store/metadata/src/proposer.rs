@@ -1,16 +1,19 @@
 //! Access to the shards: selects the shard, stamps commands with the time, and translates errors
 //! into protocol errors. If another node leads the shard, the request goes to that node.
 
+mod leader_search;
+
+pub(crate) use leader_search::{Leader, search_deadline};
+
 use crate::clock::{Clock, StoreClock};
 use crate::error::{refused, unavailable};
 use crate::releases::{REPORT_POLL_INTERVAL, REPORT_TIMEOUT, Releases};
 use metadata_raft::Error;
-use metadata_raft::{Consensus, Group, Shard, Store, raft_id_of};
-use metadata_raft::{PeerLinkError, PeerLinks};
+use metadata_raft::{Consensus, Group, PeerLinks, Shard, Store, raft_id_of};
 use metadata_state::{AnyChange, Command, Outcome};
 use protocol::cluster::Roster;
-use protocol::metadata::{BucketId, Call, MetadataError, Operation, Reply, Request, scope};
-use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall};
+use protocol::metadata::{BucketId, Call, MetadataError, Reply, Request, scope};
+use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,23 +22,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
-
-/// The timeout for finding a shard's leader.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(8);
-/// The retry interval while looking for the leader.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout for another node's response to a read, which is safe to retry.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout for the response to a write, which is not safe to retry. It exceeds the leader's own
-/// timeout for a majority.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
-
-/// How long to wait for a former leader's response after another node has become the leader. The
-/// response may already be in flight.
-const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a change of the registry. A former leader acknowledges it only after the registry
-/// leases have expired and each shard has committed an entry.
-const FORMER_REGISTRY_LEADER_TIMEOUT: Duration = Duration::from_millis(2 * LEASE_MS);
 
 /// Why this node did not carry out a request.
 #[derive(Debug)]
@@ -78,25 +64,13 @@ impl From<Failure> for MetadataError {
     }
 }
 
-/// The result of a search for a leader.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each call to another node an allocation"
-)]
-pub(crate) enum Leader {
-    /// This node is the leader.
-    Here,
-    /// The leader has answered.
-    Answer(PeersAnswer),
-}
-
 /// Reads from and writes to shards.
 pub(crate) struct Proposer {
     store: Rc<Store>,
     clock: StoreClock,
     releases: Releases,
     peer_links: Rc<PeerLinks>,
-    /// Leader hints from other nodes' redirects. They take precedence over the leader that this
+    /// Leaders that a search has found. They take precedence over the leader that this
     /// node's own group knows, which may be outdated.
     leader_hints: RefCell<HashMap<u16, String>>,
     /// The round-robin index of the next peer to ask when no leader is known.
@@ -363,7 +337,7 @@ impl Proposer {
             shard: group.number(),
             change: bytes,
         };
-        let until = Instant::now() + SEARCH_TIMEOUT;
+        let until = search_deadline();
         loop {
             match self.ask_leader(group, &call, false, until).await? {
                 Leader::Answer(PeersAnswer::Proposed(outcome)) => return outcome,
@@ -374,116 +348,6 @@ impl Proposer {
                 },
             }
         }
-    }
-
-    /// Sets a shard's leader hint. `None` clears it.
-    pub(crate) fn set_leader_hint(&self, group: &Group, leader: Option<String>) {
-        let mut hints = self.leader_hints.borrow_mut();
-        match leader.filter(|leader| leader != self.store.name()) {
-            Some(leader) => hints.insert(group.number(), leader),
-            None => hints.remove(&group.number()),
-        };
-    }
-
-    /// Prepares the next attempt after this node turned out not to lead the shard. Fails after
-    /// `until`.
-    pub(crate) async fn back_off(
-        &self,
-        group: &Group,
-        leader: Option<String>,
-        until: Instant,
-    ) -> Result<(), MetadataError> {
-        if Instant::now() > until {
-            return Err(Failure::NotLeader(leader).into());
-        }
-        self.set_leader_hint(group, leader);
-        tokio::time::sleep(SEARCH_INTERVAL).await;
-        Ok(())
-    }
-
-    /// Sends a call to the leader of a shard, and searches for the leader until `until`. If
-    /// `is_idempotent` is set, the call is sent again after a lost response.
-    ///
-    /// # Errors
-    /// [`MetadataError::Unavailable`]: no leader was found before `until`, and the call had no
-    /// effect; or a response was lost, and the call may have taken effect.
-    pub(crate) async fn ask_leader(
-        &self,
-        group: &Group,
-        call: &PeersCall,
-        is_idempotent: bool,
-        until: Instant,
-    ) -> Result<Leader, MetadataError> {
-        let (mut why, mut is_retry) = (String::new(), false);
-        loop {
-            if group.is_leader() {
-                return Ok(Leader::Here);
-            }
-            if Instant::now() > until {
-                let number = group.number();
-                return Err(MetadataError::Unavailable(format!(
-                    "shard {number} has no leader{why}; try again"
-                )));
-            }
-            let is_outdated = is_retry && !group.has_recent_contact();
-            if let Some(leader) = self.leader(group, is_outdated) {
-                let timeout = if is_idempotent {
-                    READ_TIMEOUT
-                } else {
-                    WRITE_TIMEOUT
-                };
-                let answer = tokio::select! {
-                    answer = self.call_if_supported(&leader, call, timeout) => answer,
-                    other = wait_for_new_leader(group, &leader, call) => {
-                        let why = format!("node {leader} did not respond, and {other} is now the leader");
-                        Err(PeerLinkError::Lost(why.into()))
-                    }
-                };
-                match answer {
-                    Ok(PeersAnswer::NotLeader { leader: other }) => {
-                        self.set_leader_hint(group, other.filter(|other| *other != leader));
-                    }
-                    Ok(answer) => {
-                        if is_outdated {
-                            self.set_leader_hint(group, Some(leader));
-                        }
-                        return Ok(Leader::Answer(answer));
-                    }
-                    Err(PeerLinkError::Lost(lost)) if !is_idempotent => {
-                        self.set_leader_hint(group, None);
-                        return Err(MetadataError::Unavailable(format!(
-                            "{lost}; the request may or may not have taken effect"
-                        )));
-                    }
-                    Err(error) => {
-                        why = format!(" ({error})");
-                        self.set_leader_hint(group, None);
-                    }
-                }
-            }
-            is_retry = true;
-            tokio::time::sleep(SEARCH_INTERVAL).await;
-        }
-    }
-
-    /// Sends a call, unless the node may be too old to decode it and would close the connection.
-    /// Reports are the only calls that are built before the release of every member is known.
-    async fn call_if_supported(
-        &self,
-        node: &str,
-        call: &PeersCall,
-        timeout: Duration,
-    ) -> Result<PeersAnswer, PeerLinkError> {
-        let is_upgraded = || {
-            self.peers_supporting(release::V0_3)
-                .iter()
-                .any(|one| one == node)
-        };
-        if matches!(call, PeersCall::ReportApplications(..)) && !is_upgraded() {
-            let why = format!("node {node}: its release is not known yet");
-            return Err(PeerLinkError::NotSent(why.into()));
-        }
-        self.peer_links.call(node, call, timeout).await
     }
 
     /// Asks the leader of shard 0 on behalf of this node, which has no replica. `None` if this node
@@ -502,66 +366,6 @@ impl Proposer {
             _ => None,
         })
     }
-
-    /// Picks the node to try as a shard's leader: the hint, else the leader known to the local Raft
-    /// group unless that `is_outdated`, else the next peer in round-robin order.
-    fn leader(&self, group: &Group, is_outdated: bool) -> Option<String> {
-        if let Some(hint) = self.leader_hints.borrow().get(&group.number()) {
-            return Some(hint.clone());
-        }
-        let own = self.store.name();
-        if let Some(leader) = group.leader().filter(|_| !is_outdated) {
-            return Some(leader).filter(|leader| leader != own);
-        }
-        self.next_peer.set(self.next_peer.get().wrapping_add(1));
-        let mut others = self.others();
-        let next_peer = self.next_peer.get().checked_rem(others.len())?;
-        Some(others.swap_remove(next_peer))
-    }
-}
-
-/// Returns the name of the new leader, once a node other than `asked` has led the shard for a
-/// while, as far as this node knows. A disconnected leader sends no response, and without this
-/// function a caller would wait for it long after its replacement.
-async fn wait_for_new_leader(group: &Group, asked: &str, call: &PeersCall) -> String {
-    let before = group.leader();
-    loop {
-        // Most responses arrive before this check. Also, this node learns of a new leader a moment
-        // before it knows the leader's name.
-        tokio::time::sleep(SEARCH_INTERVAL).await;
-        let now = group.leader();
-        let another = now.filter(|now| now != asked && before.as_ref() != Some(now));
-        // The wait has a limit even if no other node leads, because the leader may have changed
-        // between the check and this wait.
-        let limit = match another.is_some() && changes_registry(call) {
-            true => FORMER_REGISTRY_LEADER_TIMEOUT,
-            false => FORMER_LEADER_TIMEOUT,
-        };
-        let changed = tokio::time::timeout(limit, group.wait_for_leader_change()).await;
-        if let (Some(another), Err(_)) = (another, changed) {
-            return another;
-        }
-    }
-}
-
-/// Whether the response waits for the holders of registry leases.
-fn changes_registry(call: &PeersCall) -> bool {
-    let PeersCall::Ask { call, .. } = call else {
-        return false;
-    };
-    match &call.operation {
-        Operation::Change(change) => change.bucket().is_none(),
-        Operation::ChangeUsers(_)
-        | Operation::CreateBucket { .. }
-        | Operation::PutVersioning { .. }
-        | Operation::DeleteBucket { .. } => true,
-        _ => false,
-    }
-}
-
-/// The deadline for a leader search that starts now.
-pub(crate) fn search_deadline() -> Instant {
-    Instant::now() + SEARCH_TIMEOUT
 }
 
 pub(crate) fn unexpected(answer: &PeersAnswer) -> MetadataError {

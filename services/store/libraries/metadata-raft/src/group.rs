@@ -262,6 +262,12 @@ impl Group {
         self.last_contact.get().elapsed() < CONTACT_TIMEOUT
     }
 
+    /// [`Self::leader`], unless it may be outdated.
+    pub fn recent_leader(&self) -> Option<String> {
+        let is_recent = self.has_recent_contact() || self.successor.borrow().is_some();
+        self.leader().filter(|_| is_recent)
+    }
+
     /// The current term. A node that has lost the leadership of a term never leads that term again.
     pub fn term(&self) -> u64 {
         self.raft.metrics().borrow_watched().current_term

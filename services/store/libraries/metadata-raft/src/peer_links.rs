@@ -112,9 +112,9 @@ pub struct PeerLinks {
     message_bytes_max: usize,
     /// The members of the cluster, with their current names.
     roster: watch::Receiver<Option<Roster>>,
-    /// The nodes that could not be reached, with the time until which calls to them fail
-    /// immediately, and the reason.
-    paused: RefCell<HashMap<String, (Instant, Message)>>,
+    /// The nodes that have not answered their last call, with the time until which calls to them
+    /// fail immediately, and the reason.
+    failures: RefCell<HashMap<String, (Instant, Message)>>,
     /// The release of each node by Raft ID, according to gossip.
     releases: RefCell<HashMap<u64, u32>>,
     /// The assumed release of a node that gossip has not reported yet.
@@ -151,7 +151,7 @@ impl PeerLinks {
             transport: Box::new(transport),
             message_bytes_max,
             roster,
-            paused: RefCell::default(),
+            failures: RefCell::default(),
             releases: RefCell::default(),
             assumed_release: Cell::new(release::FIRST),
             repeats: Repeats::default(),
@@ -241,8 +241,8 @@ impl PeerLinks {
         call: &PeersCall,
         timeout: Duration,
     ) -> Result<PeersAnswer, PeerLinkError> {
-        let paused = self.paused.borrow().get(node).cloned();
-        if let Some((_, why)) = paused.filter(|(until, _)| Instant::now() < *until) {
+        let failure = self.failures.borrow().get(node).cloned();
+        if let Some((_, why)) = failure.filter(|(until, _)| Instant::now() < *until) {
             return Err(PeerLinkError::NotSent(why));
         }
         // Most calls are Raft messages, which are the same in all releases.
@@ -263,8 +263,18 @@ impl PeerLinks {
         answer.map_err(|_| {
             let ms = timeout.as_millis();
             let why = message!("no-response-within", "no response within {ms} ms", ms);
-            PeerLinkError::Lost(about_node(node, why))
+            let why = about_node(node, why);
+            let mut failures = self.failures.borrow_mut();
+            failures
+                .entry(node.into())
+                .or_insert((Instant::now(), why.clone()));
+            PeerLinkError::Lost(why)
         })?
+    }
+
+    /// Whether a call to the node has timed out or could not be sent since its last response.
+    pub fn has_failed(&self, node: &str) -> bool {
+        self.failures.borrow().contains_key(node)
     }
 
     /// Sends one message, and waits for its response without a time limit.
@@ -275,7 +285,7 @@ impl PeerLinks {
     ) -> Result<PeersAnswer, PeerLinkError> {
         match self.transport.ask(node, call).await {
             Ok(answer) => {
-                self.paused.borrow_mut().remove(node);
+                self.failures.borrow_mut().remove(node);
                 Ok(answer)
             }
             // The node has received the call, or may have received it.
@@ -286,7 +296,7 @@ impl PeerLinks {
                 let why = about_node(node, error.message());
                 if error != CallError::TooLong {
                     let until = Instant::now() + RECONNECT_DELAY;
-                    self.paused
+                    self.failures
                         .borrow_mut()
                         .insert(node.to_owned(), (until, why.clone()));
                 }

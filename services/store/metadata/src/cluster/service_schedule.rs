@@ -258,7 +258,7 @@ impl ServiceSchedule {
         let registry = self.proposer.registry();
         // Confirms that this node still leads, after the report was sent.
         let Ok(rows) = registry.read().await else {
-            let leader = registry.leader();
+            let leader = registry.recent_leader();
             return PeersAnswer::NotLeader { leader };
         };
         let refused = |why: &str| PeersAnswer::Refused(why.into());

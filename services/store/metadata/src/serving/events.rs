@@ -83,9 +83,7 @@ pub(crate) async fn next_from_cluster(
 /// member of.
 fn possible_leaders(proposer: &Proposer) -> BTreeSet<String> {
     let followed = proposer.groups().iter().filter(|group| !group.is_leader());
-    let known: Option<BTreeSet<String>> = followed
-        .map(|group| group.leader().filter(|_| group.has_recent_contact()))
-        .collect();
+    let known: Option<BTreeSet<String>> = followed.map(|group| group.recent_leader()).collect();
     let mut nodes = known.unwrap_or_else(|| proposer.others().into_iter().collect());
     nodes.remove(proposer.store().name());
     nodes

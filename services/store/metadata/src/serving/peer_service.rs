@@ -80,6 +80,18 @@ impl PeerService {
         let (proposer, node_space) = (&self.service.proposer, &self.service.node_space);
         let group = |shard: u16| proposer.groups().get(usize::from(shard));
         Some(match call {
+            // An error of Raft could name a leader that was replaced long ago.
+            PeersCall::Propose { shard, .. }
+            | PeersCall::Referenced { shard, .. }
+            | PeersCall::Fingerprints { shard, .. }
+            | PeersCall::Places { shard, .. }
+            | PeersCall::Settle { shard }
+            | PeersCall::FindObjects { shard, .. }
+                if !group(shard)?.is_leader() =>
+            {
+                let leader = group(shard)?.recent_leader();
+                PeersAnswer::NotLeader { leader }
+            }
             PeersCall::Raft { shard, message } => {
                 if let RaftMessage::Append(append) | RaftMessage::Lead { append, .. } = &message {
                     node_space.update_pause(group(shard)?, append.len());
@@ -189,20 +201,17 @@ impl PeerService {
             PeersCall::ReplicaProgress => {
                 PeersAnswer::ReplicaProgress(replica_progress::local(proposer))
             }
+            PeersCall::FindObjects { blocks, .. } if blocks.len() > REFERENCED_MAX => {
+                refused("too many blocks")
+            }
             PeersCall::FindObjects {
                 shard,
                 blocks,
                 from,
-            } => match group(shard)? {
-                _ if blocks.len() > REFERENCED_MAX => refused("too many blocks"),
-                group if !group.is_leader() => PeersAnswer::NotLeader {
-                    leader: group.leader(),
-                },
-                group => to_answer(
-                    damage::search_locally(group, blocks, from).await,
-                    PeersAnswer::Objects,
-                ),
-            },
+            } => {
+                let found = damage::search_locally(group(shard)?, blocks, from).await;
+                to_answer(found, PeersAnswer::Objects)
+            }
             PeersCall::Remember { marks } => {
                 self.service.rollback.receive_marks(member.raft_id, &marks)
             }

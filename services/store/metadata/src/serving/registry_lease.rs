@@ -293,7 +293,7 @@ impl RegistryLease {
         let registry = self.proposer.registry();
         // Confirms that this node still leads, after the lease was requested.
         if registry.read().await.is_err() {
-            let leader = registry.leader();
+            let leader = registry.recent_leader();
             return PeersAnswer::NotLeader { leader };
         }
         self.observe(registry.term());

@@ -338,7 +338,7 @@ impl Service {
             {
                 return answer;
             }
-            let leader = group.leader();
+            let leader = group.recent_leader();
             return PeersAnswer::NotLeader { leader };
         }
         if !is_poll(&call.operation) {
@@ -367,10 +367,7 @@ impl Service {
     /// Asks the leader of shard 0 for the roster on behalf of another node. A redirect would not
     /// help a node whose own roster is older than the leader's admission.
     async fn relay_roster(&self, call: Call) -> Option<PeersAnswer> {
-        let registry = self.proposer.registry();
-        let leader = registry
-            .leader()
-            .filter(|_| registry.has_recent_contact())?;
+        let leader = self.proposer.registry().recent_leader()?;
         // In this scope, the call is not relayed again.
         let client = CLUSTER.into();
         let (ask, links) = (PeersCall::Ask { client, call }, self.proposer.peer_links());

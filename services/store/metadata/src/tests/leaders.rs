@@ -30,6 +30,41 @@ fn former_voter_finds_the_next_leader() {
 }
 
 #[test]
+fn writes_from_outside_the_group_avoid_silent_nodes() {
+    for_seeds(0..2, |seed| {
+        World::run(seed, 4, |world| async move {
+            world.create_cluster(4).await;
+            world.join("n5", "zone-5", 0).await;
+            world.join("n6", "zone-6", 0).await;
+            let bucket = world.bucket("n1", "home").await;
+            let shard = world.shard_of(bucket);
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            let write = |node| world.call(node, put(bucket, "k", 1, Precondition::None));
+            write("n5").await.unwrap();
+
+            let lost = world.leader(shard).unwrap();
+            world.isolate(&lost);
+            world.isolate("n6");
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            let nodes = ["n1", "n2", "n3", "n4", "n5"];
+            for node in nodes.into_iter().filter(|node| *node != lost) {
+                for result in futures_util::future::join_all([node; 6].map(write)).await {
+                    result.unwrap();
+                }
+                let start = Instant::now();
+                for _ in 0..6 {
+                    write(node).await.unwrap();
+                }
+                assert!(
+                    start.elapsed() < Duration::from_secs(2),
+                    "{node} searches again"
+                );
+            }
+        });
+    });
+}
+
+#[test]
 fn outdated_roster_costs_no_voter() {
     World::run(1, 1, |world| async move {
         world.create_cluster(2).await;
