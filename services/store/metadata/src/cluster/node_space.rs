@@ -7,6 +7,7 @@ use crate::garbage::space::{self, Level, Space};
 use crate::proposer::Proposer;
 use futures_util::future::join_all;
 use metadata_raft::{Group, raft_id_of};
+use protocol::cluster::Roster;
 use protocol::membership::{Member, MemberState};
 use protocol::peers::{PeersAnswer, PeersCall, SpaceReport, UNFINISHED_SNAPSHOT_BYTES};
 use protocol::release;
@@ -68,7 +69,13 @@ impl NodeSpace {
 
     /// Sends this node's report to the others, until the service ends.
     pub(crate) async fn run(&self) {
-        self.proposer.store().wait_for_other_members().await;
+        // Gateways need the report, too, but are in no group.
+        let mut roster = self.proposer.roster().clone();
+        let has_others = |roster: &Roster| roster.members().count() > 1;
+        tokio::select! {
+            () = self.proposer.store().wait_for_other_members() => {}
+            Ok(_) = roster.wait_for(|roster| roster.as_ref().is_some_and(has_others)) => {}
+        }
         let own = self.proposer.store().raft_id();
         let mut informed_at = BTreeMap::<u64, Instant>::new();
         loop {

@@ -181,6 +181,19 @@ fn full_majority_refuses_new_data_but_not_deletions() {
 }
 
 #[test]
+fn only_voter_reports_its_space_to_a_gateway() {
+    World::run(5, 1, |world| async move {
+        world.create_cluster(1).await;
+        world.join("n2", "zone-2", 0).await;
+        for (free, full_count) in [(CRITICAL, 1), (AMPLE, 0)] {
+            set_free(&world, "n1", free).await;
+            let full = world.node("n2").parts.service.node_space.full_nodes();
+            assert_eq!(full.len(), full_count);
+        }
+    });
+}
+
+#[test]
 fn read_does_not_wait_forever_for_a_leader_that_cannot_commit() {
     World::run(6, 1, |world| async move {
         world.create_cluster(2).await;
