@@ -441,7 +441,8 @@ def test_clients_that_do_not_read_use_bounded_memory(home, s3, bucket, key, uplo
         connection.sendall(request)
     highest = [before]
     failures = []
-    # The node closes a connection that reads nothing for 60 s, so a slow computer uploads less.
+    # The node closes a connection that reads nothing for 60 s, so a slow computer uploads less,
+    # and reads before the uploads have ended.
     last_start = time.monotonic() + 15
 
     def upload(number):
@@ -458,12 +459,14 @@ def test_clients_that_do_not_read_use_bounded_memory(home, s3, bucket, key, uplo
     for thread in threads:
         thread.start()
     for thread in threads:
+        thread.join(max(0, last_start + 25 - time.monotonic()))
+    # These connections still have to deliver their bytes.
+    assert hashlib.md5(receive(readers[0]).body).digest() == hashlib.md5(bytes_of(64 * MIB)).digest()
+    for thread in threads:
         thread.join()
     assert not failures, failures
     print(f"s3-frontend: {before // MIB} MiB before, at most {max(highest) // MIB} MiB meanwhile")
     assert max(highest) < FRONTEND_BYTES_MAX
-    # These connections still have to deliver their bytes.
-    assert hashlib.md5(receive(readers[0]).body).digest() == hashlib.md5(bytes_of(64 * MIB)).digest()
     for connection in readers:
         connection.close()
     s3.delete_objects(
