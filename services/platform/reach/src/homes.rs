@@ -150,6 +150,17 @@ impl Homes {
             .collect()
     }
 
+    /// Whether the records point to a node that must forward the domain's visitors, and that has
+    /// only just appeared. It would answer 404 until it knows the route.
+    pub(crate) fn has_new_proxy(&self, domain: &String, before: &Self) -> bool {
+        let records = self.records(domain).into_iter();
+        records
+            .filter_map(|address| self.owner(address))
+            .any(|node| {
+                !node.home.domains.contains(domain) && before.all().all(|old| old.name != node.name)
+            })
+    }
+
     /// Whether `records` would delete A records that may be correct: it has only IPv6 addresses, and
     /// a node of the domain does not know its IPv4 address.
     pub(crate) fn is_ipv4_unknown(&self, domain: &String, records: &[IpAddr]) -> bool {
@@ -275,6 +286,16 @@ mod tests {
         check(&beside_closed, "[9.0.0.1, 2a01::1]");
         check(&["a 2a01::1", "b 9.0.0.3 2a01::3"], "[9.0.0.3, 2a01::1]");
         check(&["a -9.0.0.1", "b -9.0.0.3"], "[9.0.0.1]");
+    }
+
+    #[test]
+    fn only_a_new_node_that_forwards_visitors_delays_the_records() {
+        let delays =
+            |before: &[&str], now: &[&str]| homes(now).has_new_proxy(&"a".into(), &homes(before));
+        assert!(delays(&["a"], &["a", "b 9.0.0.3"]));
+        assert!(!delays(&["a"], &["a", "a 9.0.0.3"]));
+        assert!(!delays(&["a"], &["a 9.0.0.1", "b 9.0.0.3"]));
+        assert!(!delays(&["a", "b 9.0.0.2"], &["a", "b 9.0.0.3"]));
     }
 
     #[test]

@@ -23,6 +23,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The time in which another node learns this node's domains, and its `https` their routes.
+const ROUTE_DELAY: Duration = REFRESH_INTERVAL.saturating_add(Duration::from_secs(2));
 /// Allows two tests within a result's ten-minute validity period.
 const TEST_INTERVAL: Duration = Duration::from_secs(240);
 /// The delay after a test that has found a problem.
@@ -100,7 +102,8 @@ impl Watch {
         let Some(homes) = self.members.homes(asked).await else {
             return self.homes.borrow().clone();
         };
-        self.homes.replace(homes.clone());
+        let before = self.homes.replace(homes.clone());
+        let routed_at = Instant::now() + ROUTE_DELAY;
         updates.retain(|domain, _| homes.is_updater(domain));
         let domains = &homes.own.home.domains;
         for domain in domains.iter().filter(|domain| homes.is_updater(domain)) {
@@ -110,6 +113,9 @@ impl Watch {
                 last.addresses == addresses && last.next_at > Instant::now() && !should_retry
             };
             if !updates.get(domain).is_some_and(is_up_to_date) {
+                if homes.has_new_proxy(domain, &before) {
+                    tokio::time::sleep_until(routed_at.into()).await;
+                }
                 updates.insert(domain.clone(), self.update(&homes, domain, addresses).await);
             }
         }
