@@ -321,6 +321,7 @@ impl Parts {
         self.spawn(async |service| service.registry_lease.run().await);
         self.spawn(async |service| service.read_leases.run().await);
         self.spawn(async |service| service.node_space.run().await);
+        self.spawn(async |service| service.duties.run(&service.node_space).await);
         self.spawn(async |service| former_replicas::run(&service).await);
         self.spawn(async |service| voter_changes::Executor { service }.run().await);
     }

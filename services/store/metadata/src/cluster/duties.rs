@@ -9,6 +9,7 @@
 //! outdated after a failed write, or after a leader of release 0.3. So if the holder is not the
 //! first to ask a new leader, it gets its duty back, and its note prevails.
 
+use super::node_space::NodeSpace;
 use crate::error::refused;
 use crate::proposer::{Failure, Proposer};
 use protocol::metadata::request::{self, ListVault};
@@ -28,6 +29,11 @@ const DUTIES_MAX: usize = 256;
 const NOTE_PREFIX: &str = "backup/duties/";
 /// How long a renewal waits until its note is stored. It must not cost the holder its lease.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a note outlasts its duty's last lease. Each node has its own receivers, so the leader
+/// cannot tell a removed receiver from one whose node is offline.
+const NOTE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
+/// The interval between two searches for expired notes.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Grants duty leases while this node leads shard 0.
 pub(crate) struct Duties {
@@ -40,6 +46,8 @@ struct LeaseTable {
     /// The current leadership term.
     term: u64,
     held: BTreeMap<String, Lease>,
+    /// The first search for expired notes in this term. The leases of earlier terms are unknown.
+    first_search_at: Option<Instant>,
 }
 
 struct Lease {
@@ -108,7 +116,7 @@ impl Duties {
 
     /// Replaces this revision of a note's entry; 0 creates it.
     async fn store(&self, name: String, revision: u64, note: &str) -> Result<Reply, Failure> {
-        if revision == 0 && self.count_notes().await? >= DUTIES_MAX {
+        if revision == 0 && self.list_notes().await?.len() >= DUTIES_MAX {
             return Err(refused("too many duties").into());
         }
         let change = Change::PutVaultEntry(VaultEntry {
@@ -122,8 +130,36 @@ impl Duties {
         self.proposer.propose_locally(registry, change).await
     }
 
-    async fn count_notes(&self) -> Result<usize, Failure> {
-        let (mut count, mut after) = (0, None);
+    /// Deletes expired notes while this node leads shard 0, until the service ends.
+    pub(crate) async fn run(&self, space: &NodeSpace) {
+        loop {
+            self.proposer.tick(EXPIRY_INTERVAL).await;
+            if self.proposer.registry().is_leader() && space.can_commit_to_registry() {
+                // After a failure, the next search finds the same notes.
+                let _ = Box::pin(self.delete_expired_notes(Instant::now())).await;
+            }
+        }
+    }
+
+    /// Deletes the notes of duties that have had no holder for [`NOTE_RETENTION`]. If a holder
+    /// returns meanwhile, its next renewal stores the note again.
+    pub(crate) async fn delete_expired_notes(&self, now: Instant) -> Result<(), Failure> {
+        for (name, revision) in self.list_notes().await? {
+            self.confirm_leadership().await?;
+            let duty = name.strip_prefix(NOTE_PREFIX).unwrap_or(&name);
+            let is_expired = self.leases.borrow_mut().expire_note(duty, now);
+            if is_expired {
+                let change = Change::DeleteVaultEntry { name, revision };
+                let registry = self.proposer.registry();
+                self.proposer.propose_locally(registry, change).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The names and revisions of the notes' entries.
+    async fn list_notes(&self) -> Result<Vec<(String, u64)>, Failure> {
+        let (mut notes, mut after) = (Vec::new(), None);
         loop {
             let list = Operation::ListVault {
                 prefix: NOTE_PREFIX.into(),
@@ -133,10 +169,10 @@ impl Duties {
             let rows = self.proposer.registry().rows();
             let page = rows.spawn_read(move |rows| metadata_state::read(rows, &list));
             let page = unpack::<ListVault>(page.await?)?;
-            count += page.entries.len();
+            notes.extend(page.entries.into_iter().map(|one| (one.name, one.revision)));
             after = page.next;
             if after.is_none() {
-                return Ok(count);
+                return Ok(notes);
             }
         }
     }
@@ -157,6 +193,17 @@ fn unpack<R: Request>(read: Option<metadata_state::Outcome>) -> Result<R::Reply,
 }
 
 impl LeaseTable {
+    /// Forgets the duty's note if it has expired, and returns whether it has.
+    fn expire_note(&mut self, duty: &str, now: Instant) -> bool {
+        let first_search_at = *self.first_search_at.get_or_insert(now);
+        let lease = self.held.get(duty);
+        let is_expired = lease.map_or(first_search_at, |held| held.until) + NOTE_RETENTION <= now;
+        if is_expired {
+            self.held.remove(duty);
+        }
+        is_expired
+    }
+
     /// `stored` is the duty's note in the vault.
     fn take(
         &mut self,
@@ -223,6 +270,17 @@ mod tests {
         assert_eq!(take(2, "", DUTY_MS + 1), (false, String::new()));
         assert_eq!(take(2, "", 2 * DUTY_MS), (true, "told".into()));
         assert_eq!(take(1, "", 2 * DUTY_MS + 1), (false, String::new()));
+    }
+
+    #[test]
+    fn new_leader_keeps_notes_for_the_whole_retention() {
+        let (mut leases, now) = (LeaseTable::default(), Instant::now());
+        assert!(!leases.expire_note("removed", now));
+        let later = now + NOTE_RETENTION;
+        assert!(!leases.expire_note("removed", later - EXPIRY_INTERVAL));
+        leases.take("kept".into(), 1, "sent".into(), "", now + EXPIRY_INTERVAL);
+        assert!(leases.expire_note("removed", later));
+        assert!(!leases.expire_note("kept", later));
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod bucket_creation;
 mod catch_up;
 mod clock;
 mod disk_rollback;
+mod duty_notes;
 mod faults;
 mod guarantees;
 mod key_uses;
