@@ -20,6 +20,7 @@ mod duty_notes;
 mod faults;
 mod guarantees;
 mod key_uses;
+mod layout_changes;
 mod leaders;
 mod lifecycle;
 mod linearizability;
