@@ -43,10 +43,8 @@ def count_closed(connections):
 
 def test_idle_connections_are_closed_before_active_ones():
     with Home.start(user=USERS[-1], open_files=OPEN_FILES) as home:
-        assert (
-            f"limited to {CONNECTIONS_MAX} connections instead of 12000: only {OPEN_FILES} open files are allowed"
-            in home.log()
-        )
+        warning = f"limited to {CONNECTIONS_MAX} connections instead of 12000: only {OPEN_FILES} open files are allowed"
+        wait_until(lambda: warning in home.log(), 30, home.log)
         missing = home.trousseau("status").stdout
         assert "s3-frontend: as many open files as its manifest says" in missing
         home.put("key", b"x" * 100_000)

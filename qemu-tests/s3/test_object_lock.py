@@ -5,6 +5,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from botocore.exceptions import ClientError
 
 from samples import bytes_of, refused
 from wire import Request, send
@@ -162,10 +163,18 @@ def test_governance_retention_is_shortened_only_by_bypass(s3, locked):
 
 
 def test_version_can_be_deleted_after_its_retention(s3, locked):
-    version = put(s3, locked, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=from_now(seconds=2))
     with refused("AccessDenied", 403):
-        s3.delete_object(Bucket=locked, Key="k", VersionId=version)
-    time.sleep(3)
+        # On a busy computer, a short retention can end before one of the requests arrives.
+        for seconds in 2, 8, 32:
+            end = from_now(seconds=seconds)
+            try:
+                version = put(s3, locked, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=end)
+            except ClientError as error:
+                assert error.response["Error"]["Code"] == "InvalidArgument"
+            else:
+                s3.delete_object(Bucket=locked, Key="k", VersionId=version)
+            assert datetime.now(UTC) >= end, "the retention was refused or ignored"
+    time.sleep(max(0, end.timestamp() + 1 - time.time()))
     s3.delete_object(Bucket=locked, Key="k", VersionId=version)
 
 

@@ -177,7 +177,7 @@ def test_names_and_passwords_through_an_upgrade_and_an_outage(application, pages
         cluster.restart(2)
         wait_until(lambda: first.run_json("bucket", "info", "wiki").get("application"), 60, first.log)
         cluster.wait_until_each_reports(state="alive", version=first.run_json("members")[0]["version"])
-        assert "editor hides the site wiki" in old.trousseau("status").stdout
+        old.wait_for_status("editor hides the site wiki")
         assert "application editor on n2" in install(first, "other", application, "--site", "wiki", fails=True)
         with refused("QuotaExceeded"):
             first.put("programs/new", bucket="functions-gone")

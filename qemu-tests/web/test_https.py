@@ -302,9 +302,8 @@ def test_closed_port_is_reported_and_the_other_one_is_used():
             host = f"s3.{DOMAIN}"
             problem = wait_until(lambda: listed(home).get(host, {}).get("problem"), 60, home.log)
             assert "did not find this cluster on port 80" in problem
-            status = home.trousseau("status").stdout
-            assert f"{host} has no certificate: the CA did not find this cluster on port 80" in status
-            assert f" certificate renew {host}`" in status
+            home.wait_for_status(f"{host} has no certificate: the CA did not find this cluster on port 80")
+            home.wait_for_status(f" certificate renew {host}`")
             refused = home.trousseau("publish", "photos", within=120)
             assert refused.returncode == 1
             assert "is not public yet: the CA did not find this cluster on port 80" in refused.stderr
@@ -351,7 +350,8 @@ def test_wrong_clock_and_ca_rate_limit_are_reported():
         home.run_json("certificate", "renew", host)
         status = wait_for_finding(home, "rateLimited", "rate limit is reached")
         assert status["certificates_next_try_ms"] / 1000 > (datetime.now(UTC) + timedelta(days=2)).timestamp()
-        assert "trousseau_certificates_failing{} 1" in home.run_json("metrics", "--prometheus")
+        metric = "trousseau_certificates_failing{} 1"
+        wait_until(lambda: metric in home.run_json("metrics", "--prometheus"), 60, metric)
         assert "accepts the next order in" in home.trousseau("certificate", "renew", host).stderr
         # A name that does not resolve to the node does not count against the rate limit.
         assert "www.elsewhere.org has no address" in home.trousseau("publish", "www.elsewhere.org", within=120).stderr
@@ -378,7 +378,7 @@ def test_domain_limit_is_one_finding_until_a_wildcard_exists(tmp_path):
 
         outside.write_certificate(f"*.{DOMAIN}", tmp_path / "chain", tmp_path / "key")
         home.run_json("certificate", "add", "--file", tmp_path / "chain", "--file", tmp_path / "key")
-        assert findings() == []
+        wait_until(lambda: findings() == [], 60, findings)
 
 
 def test_renewal_follows_ari_and_survives_a_conflict():

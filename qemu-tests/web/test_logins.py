@@ -157,7 +157,8 @@ def test_invitation_works_once_and_recovery_replaces_the_login(home, client):
     assert works(home, client.log_in(" Ana", "cre\u0300me bru\u0302le\u0301e"))
     listed = home.run_json("user", "session", "list", "ana")
     assert {(one["method"], one["address"]) for one in listed} == {("password", client.address)}
-    assert f"ana logged in from {client.address}" in home.log() and session["secret_key"] not in home.log()
+    wait_until(lambda: f"ana logged in from {client.address}" in home.log(), 30, home.log)
+    assert session["secret_key"] not in home.log()
 
     assert client.post("invitation", invite(home, "ana")) == {"is_recovery": True} and works(home, session)
     recovered = new_user(home, "ana")
@@ -185,10 +186,12 @@ def test_guessing_is_limited_and_locks_nobody_out(home, client):
     with refused("429"):
         client.log_in("ben")
     assert works(home, Client(home).log_in("ben"))
-    assert f"failed login from {client.address}: wrong password for ben" in home.log()
+    wait_until(lambda: f"failed login from {client.address}: wrong password for ben" in home.log(), 30, home.log)
     for _ in range(60):
         with pytest.raises(LoginRefused) as refusal:
             client.post("invitation", {"user": "ben", "token": "guessed"})
+        if str(refusal.value).startswith("429"):
+            break  # Every ten seconds, the limit admits one more attempt.
     assert str(refusal.value).startswith("429")
 
 

@@ -20,13 +20,18 @@ from samples import MIB, bytes_of
 
 def wait_until_reachable(home):
     wait_until(lambda: home.run_json("reach")["hosts"][0]["reachable"], 90, lambda: home.trousseau("reach").stdout)
-    assert " is reachable: n" in home.trousseau("status").stdout
+    home.wait_for_status(" is reachable: n")
 
 
 def assert_diagnosis(home, what, remedy):
     """After `reach`, `status` must name the cause and the remedy, and must not say "reachable"."""
+
+    def conclusive_status():
+        status = home.trousseau("status").stdout
+        return (what in status or "Some checks have not finished" not in status) and status
+
     home.run_json("reach")
-    status = home.trousseau("status").stdout
+    status = wait_until(conclusive_status, 60, "the checks of `status` finish")
     assert what in status and remedy in status and "is reachable" not in status, status
 
 

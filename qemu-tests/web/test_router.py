@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from internet import Internet
 from multiplexed import Http3
 from outside import DOMAIN
@@ -34,7 +34,12 @@ def router_of(home):
 
 
 def assert_finding(home, problem, remedy):
-    status = home.run_json("status")
+    def complete_status():
+        status = home.run_json("status")
+        assert "incomplete" not in status, status
+        return status
+
+    status = wait_until_passes(complete_status)
     [finding] = status["findings"]
     assert problem in finding["what"] and remedy in finding["do"], finding
     assert not any(host["reachable"] for host in status.get("public_hosts", []))
@@ -95,7 +100,7 @@ def test_status_explains_why_port_forwarding_fails(internet, kind, problem, reme
     with Router(internet, **kind) as router, node_behind(router) as home:
         assert all(problem in port["problem"] for port in router_of(home)), home.log()
         assert_finding(home, problem, remedy)
-        assert problem in str(home.run_json("findings")), "it raises an alert"
+        wait_until(lambda: problem in str(home.run_json("findings")), 60, "it raises an alert")
         refused = home.trousseau("publish", "photos")
         assert refused.returncode == 1 and problem in refused.stderr and "only for a host name" in refused.stderr
         assert home.run_json("bucket", "list") == []

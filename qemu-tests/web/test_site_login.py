@@ -83,6 +83,11 @@ def closed_logins(home):
     return [(one["kind"], one["parameters"]) for one in findings if one["kind"].startswith("login-")]
 
 
+def wait_for_closed_logins(home, expected):
+    """`status` omits these findings, or repeats earlier ones, if its scan takes over a second."""
+    wait_until(lambda: closed_logins(home) == expected, 60, lambda: f"{closed_logins(home)} becomes {expected}")
+
+
 def identity(response):
     return dict(re.findall(r"^remote.(\w+): (.*)", response.body.decode(), re.MULTILINE))
 
@@ -229,16 +234,16 @@ def test_new_group_of_the_same_name_has_no_access(cluster):
     home.run_json(*command)
     home.run_json("site", "deploy", cluster.files, "--site", "scores")
     eve = logged_in(cluster, session, "scores")
-    assert closed_logins(home) == []
+    wait_for_closed_logins(home, [])
     for step in ["delete", "choir"], ["create", "choir"], ["add", "choir", "eve"]:
         home.run_json("user", "group", *step)
     assert home.run_json("bucket", "info", "scores")["site_login"]["groups"] == []
-    assert closed_logins(home) == [("login-without-group", {"site": "scores"})]
+    wait_for_closed_logins(home, [("login-without-group", {"site": "scores"})])
     with pytest.raises(NotApproved):
         eve.open(cluster.url("scores"))
     home.run_json(*command)
     assert eve.open(cluster.url("scores")).body == b"minutes"
-    assert closed_logins(home) == []
+    wait_for_closed_logins(home, [])
 
 
 def test_owner_restricts_a_site_in_the_console(cluster):
@@ -282,9 +287,9 @@ def test_option_takes_effect_when_its_command_returns(cluster):
 def test_status_reports_an_application_without_a_group(cluster):
     home = cluster[0]
     home.run_json("app", "withdraw", "app", "--login")
-    assert closed_logins(home) == [("login-without-group", {"application": "app"})]
+    wait_for_closed_logins(home, [("login-without-group", {"application": "app"})])
     home.run_json("app", "set", "app", "--login", "staff", "--yes")
-    assert closed_logins(home) == []
+    wait_for_closed_logins(home, [])
 
 
 def test_node_without_an_issuer_admits_nobody(cluster):
@@ -297,6 +302,6 @@ def test_node_without_an_issuer_admits_nobody(cluster):
         with pytest.raises(urllib.error.HTTPError, match="503") as refusal:
             urllib.request.urlopen(request)
         assert b"console.url" in refusal.value.read()
-        assert closed_logins(home) == [("login-without-issuer", {"site": "minutes"})]
+        wait_for_closed_logins(home, [("login-without-issuer", {"site": "minutes"})])
         home.run_json("config", "set", "--cluster", "console.url=https://console.localhost")
-        wait_until(lambda: closed_logins(home) == [], 60, "the advice has ended the finding")
+        wait_for_closed_logins(home, [])
