@@ -122,7 +122,8 @@ def test_application_runs_only_in_its_places(cluster, tmp_path):
     options = [shell_image(tmp_path / "mail.tar"), "--site", "mail", "--disk", 128, "--single-user"]
     assert 'no zone "z9"' in install(first, "mail", *options, "--in-zone", "z9", fails=True)
     install(first, "mail", *options, "--in-zone", "z2")
-    assert (owner(cluster, "mail", 0), state_of(first, "mail")["can_restart_on"]) == (2, [])
+    assert owner(cluster, "mail", 0) == 2
+    assert wait_until(lambda: state_of(first, "mail"), 30, "status lists it")["can_restart_on"] == []
     assert run(first, "mail", "echo here") == "here"
     assert "--in-zone" in first.trousseau("app", "move", "mail", "n1").stderr
     options[0].unlink()

@@ -157,7 +157,7 @@ def test_node_without_a_valid_token_cannot_join():
                 assert outsider.launcher.wait(40) == status
                 last = outsider.log().splitlines()[-1] if status == 1 else outsider.log()
                 assert reason in last
-        assert any("not admitted" in home.log() for home in cluster)
+        wait_until(lambda: any("not admitted" in home.log() for home in cluster), 30, "a member logs the refusal")
         assert other_cluster[0].run_json("members") and len(cluster[0].run_json("members")) == 2
 
 

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from cluster import SHARDS, Cluster, Writers
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from ports import free_port
 from samples import MIB, bytes_of
 from variants import LONGER_PAUSES, long
@@ -22,16 +22,20 @@ slowly (services/store/metadata/src/cluster/voter_changes.rs)."""
 
 def cluster_status(home):
     """The node's view of its cluster, which it must return within seconds even if other nodes are
-    down."""
-    start = time.monotonic()
-    status = home.run_json("status")
-    assert time.monotonic() - start < 10, "status does not wait for nodes that are down"
-    return status["cluster"]
+    down. A busy node has no view while its own services respond late."""
+    def view():
+        start = time.monotonic()
+        cluster = home.run_json("status").get("cluster", {})
+        assert time.monotonic() - start < 10, "status does not wait for nodes that are down"
+        return "state" in cluster and cluster
+
+    return wait_until(view, 10, "the node knows the state of its cluster")
 
 
 def is_healthy(home):
+    """Returns the status if so. The next one can differ, because a busy node may report late."""
     status = cluster_status(home)
-    return status["safe"] and status["done"]
+    return status["safe"] and status["done"] and status
 
 
 def has_stable_leaders(home):
@@ -49,6 +53,11 @@ def has_finding(cluster, text):
     return any(text in finding["what"] for finding in cluster["findings"])
 
 
+def wait_for_finding(home, text):
+    """Returns the first status that has the finding."""
+    return wait_until(lambda: has_finding(status := cluster_status(home), text) and status, 30, f"status says: {text}")
+
+
 def advice(cluster, text):
     return [finding["do"] for finding in cluster["findings"] if text in finding["what"]]
 
@@ -61,9 +70,8 @@ def test_status_shows_the_effect_of_a_lost_node():
     with Cluster.of(3) as cluster:
         for number in range(6):
             cluster[number % 3].put(f"before/{number}", bytes_of(100_000, number))
-        wait_until(lambda: is_healthy(cluster[0]), RECOVERY_TIMEOUT, "three nodes are safe")
         for home in cluster:
-            status = cluster_status(home)
+            status = wait_until(lambda: is_healthy(home), RECOVERY_TIMEOUT, "three nodes are safe")
             assert states(status) == {"n0": "alive", "n1": "alive", "n2": "alive"}
             assert status["copies"] == 3 and len(status["shards"]) == SHARDS
             assert all(sorted(shard["voters"]) == ["n0", "n1", "n2"] for shard in status["shards"])
@@ -72,23 +80,25 @@ def test_status_shows_the_effect_of_a_lost_node():
             assert sum(len(node["leads"]) for node in status["nodes"]) == SHARDS
         cluster[1].kill_tree()
         first = cluster[0]
-        wait_until(
-            lambda: has_finding(cluster_status(first), "n1 in zone z1 does not answer"), 30, "n1 is reported as down"
-        )
+        wait_for_finding(first, "n1 in zone z1 does not answer")
         for number in range(6):
             first.put(f"during/{number}", bytes_of(100_000, 100 + number))
         verdict = "No single failure would lose data"
         wait_until(lambda: verdict in cluster_status(cluster[2])["summary"], 30, "two copies are left")
-        for home in (first, cluster[2]):
-            status = cluster_status(home)
-            assert (status["state"], status["safe"]) == ("degraded", False)
-            assert has_finding(status, "n1 in zone z1 does not answer"), status["findings"]
-            assert has_finding(status, "is on 2 of 3 voters; missing: n1"), status["findings"]
-            assert "Losing zone z0 or z2 would stop the store" in status["summary"]
-            assert "layout remove n1" in advice(status, "n1 in zone z1 does not answer")[0]
-        text = first.trousseau("status").stdout
-        assert text.startswith("The cluster is degraded."), text
-        assert "-> Start it again" in text, text
+
+        def assert_degraded():
+            for home in (first, cluster[2]):
+                status = cluster_status(home)
+                assert (status["state"], status["safe"]) == ("degraded", False)
+                assert has_finding(status, "n1 in zone z1 does not answer"), status["findings"]
+                assert has_finding(status, "is on 2 of 3 voters; missing: n1"), status["findings"]
+                assert "Losing zone z0 or z2 would stop the store" in status["summary"]
+                assert "layout remove n1" in advice(status, "n1 in zone z1 does not answer")[0]
+            text = first.trousseau("status").stdout
+            assert text.startswith("The cluster is degraded."), text
+            assert "-> Start it again" in text, text
+
+        wait_until_passes(assert_degraded)
         # The last known state of the node is shown.
         lost = next(node for node in cluster_status(first)["nodes"] if node["node"] == "n1")
         assert lost["state"] in ("no answer", "suspect", "gone") and lost["heard"] != "now", lost
@@ -133,8 +143,7 @@ def test_writes_raise_no_alarm_and_node_loss_advice_works(pause):
         print(f"{polls} status polls during {sum(writers.done)} writes")
         cluster[2].kill_tree()
         first, missing = cluster[0], "n2 in zone z2 does not answer"
-        wait_until(lambda: has_finding(cluster_status(first), missing), 30, "n2 is reported as down")
-        revoke, *alternatives = advice(cluster_status(first), missing)[0].split("; then ")
+        revoke, *alternatives = advice(wait_for_finding(first, missing), missing)[0].split("; then ")
         follow_advice(first, revoke)
         # No other node can take its place.
         follow_advice(first, alternatives[-1].split(" Or ")[1])
@@ -186,22 +195,23 @@ def test_with_two_copies_a_second_loss_loses_data():
         assert {zone["zone"] for zone in preview["zones"]} == {"z0", "z1", "z2"}
         assert preview["usable_bytes_before"] > 0
         assert first.trousseau("layout", "apply").returncode == 0
-        wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "three nodes keep two copies")
-        status = cluster_status(first)
+        status = wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "three nodes keep two copies")
         assert status["copies"] == 2 and all(len(shard["voters"]) == 2 for shard in status["shards"])
         assert "No single failure would lose data" in status["summary"] and "would stop the store" in status["summary"]
         for number in range(20):
             first.put(f"k/{number}", bytes_of(70_000, number))
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "all copies are made")
         cluster[2].kill_tree()
-        wait_until(
-            lambda: has_finding(cluster_status(first), "have only one reachable copy"), 60, "some blocks have one copy"
-        )
-        status = cluster_status(first)
-        assert has_finding(status, "Losing zone z0 would lose data") and has_finding(
-            status, "Losing zone z1 would lose data"
-        )
-        assert status["state"] in ("at risk", "out of reach")
+
+        def assert_at_risk():
+            status = cluster_status(first)
+            assert has_finding(status, "have only one reachable copy")
+            assert has_finding(status, "Losing zone z0 would lose data") and has_finding(
+                status, "Losing zone z1 would lose data"
+            )
+            assert status["state"] in ("at risk", "out of reach")
+
+        wait_until_passes(assert_at_risk)
         cluster.restart(2)
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "safe again")
 
@@ -213,15 +223,9 @@ def test_remaining_nodes_replace_a_lost_node():
             first.put(f"k/{number}", bytes_of(200_000, number))
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "four nodes are safe")
         cluster[3].kill_tree()
-        wait_until(
-            lambda: has_finding(cluster_status(first), "n3 in zone z3 does not answer"), 30, "n3 is reported as down"
-        )
+        wait_for_finding(first, "n3 in zone z3 does not answer")
         assert first.trousseau("node", "revoke", "n3").returncode == 0
-        status = wait_until(
-            lambda: has_finding(cluster_status(first), "n3 was revoked") and cluster_status(first),
-            30,
-            "status reports the revoked node",
-        )
+        status = wait_for_finding(first, "n3 was revoked")
         assert "`trousseau layout remove n3`" in advice(status, "n3 was revoked")[0]
         for args in (("remove", "n3"), ("apply",)):
             result = first.trousseau("layout", *args)
@@ -243,7 +247,7 @@ def test_node_can_leave_only_after_its_data_has_moved():
         first.wait_until_moved(RECOVERY_TIMEOUT)
         wait_until(lambda: first.trousseau("node", "leave", "n2").returncode == 0, RECOVERY_TIMEOUT, "n2 leaves")
         wait_until(lambda: is_healthy(first), RECOVERY_TIMEOUT, "two nodes are safe")
-        assert states(cluster_status(first))["n1"] == "alive"
+        wait_until(lambda: states(cluster_status(first))["n1"] == "alive", 30, "n1 is alive")
         assert cluster[1].get("k") == bytes_of(MIB, 1)
 
 
@@ -294,8 +298,10 @@ def test_layout_shows_the_progress_of_a_move():
         assert reports[0]["blocks"] >= reports[-1]["blocks"], "the remaining work decreases"
         moving = [item for item in reports if item["bytes_per_second"] > 0 and item["blocks"] > 0]
         assert all(item["bytes"] > 0 and item["seconds_left"] >= 0 for item in moving)
-        wait_until(lambda: all(is_healthy(home) for home in cluster), RECOVERY_TIMEOUT, "four nodes are safe")
-        assert [node["behind"] for node in cluster_status(first)["nodes"]] == [0] * 4
+        status = wait_until(
+            lambda: all(map(is_healthy, cluster[1:])) and is_healthy(first), RECOVERY_TIMEOUT, "four nodes are safe"
+        )
+        assert [node["behind"] for node in status["nodes"]] == [0] * 4
 
 
 @pytest.mark.parametrize(

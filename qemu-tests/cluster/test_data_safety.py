@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster import Cluster
-from home import DidNotStart, Home, wait_until
+from home import DidNotStart, Home, wait_until, wait_until_passes
 from homes import Homes
 from samples import MIB, bytes_of, refused
 
@@ -15,15 +15,11 @@ TIMEOUT = 120
 """Seconds. Copies, sweeps and comparisons take a few seconds each."""
 
 
-def cluster_status(home):
-    return home.run_json("status")["cluster"]
-
-
 def wait_for_cluster(home, condition):
     """Returns the first state of the cluster that meets the condition."""
     def state():
-        found = cluster_status(home)
-        return condition(found) and found
+        found = home.run_json("status").get("cluster", {})
+        return "state" in found and condition(found) and found
 
     return wait_until(state, TIMEOUT, lambda: home.trousseau("status").stdout)
 
@@ -70,7 +66,7 @@ def test_replication_lag_is_reported_without_an_alert():
             writer.put(f"large/{number}", bytes_of(4 * MIB, number))
         writer.put("small", bytes_of(20_000))
         for home in (writer, near):
-            cluster = cluster_status(home)
+            cluster = wait_for_cluster(home, lambda _: True)
             assert len(far.blocks()) < 8
             assert not cluster["safe"] and "No single failure" not in cluster["summary"], cluster["summary"]
         # The small block overtakes the large ones.
@@ -148,7 +144,7 @@ def test_single_node_respects_its_capacity():
             home.put(f"{number}", bytes_of(4 * MIB, number))
         with refused("InsufficientStorage", 507):
             home.put("4", bytes_of(4 * MIB, 4))
-        assert "free of its capacity of 16.5 MiB. It is full" in home.trousseau("status").stdout
+        home.wait_for_status("free of its capacity of 16.5 MiB. It is full")
         home.s3.delete_object(Bucket="home", Key="0")
         wait_until(lambda: len(home.blocks()) == 3, TIMEOUT, "the block is removed")
         home.put("4", bytes_of(4 * MIB, 4))
@@ -174,8 +170,12 @@ def test_single_node_reports_damaged_and_missing_objects():
             TIMEOUT,
             lambda: home.trousseau("status").stdout,
         )
-        for text in (home.trousseau("status").stdout, home.log()):
-            assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
+
+        def assert_named():
+            for text in (home.trousseau("status").stdout, home.log()):
+                assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
+
+        wait_until_passes(assert_named)
         home.put("packed", bytes_of(20_000, 5))
         home.s3.delete_object(Bucket="home", Key="missing")
         assert damaged_objects(home.run_json("status")) == ["home/large\n"]

@@ -64,7 +64,9 @@ def test_other_nodes_update_move_and_roll_back(cluster, tmp_path):
 
     second.trousseau("exec", "box", "--", "busybox", "touch", "/srv/fail")
     wait_until(lambda: crash_loops(third) == ["box"], 60, second.log)
-    assert {row["name"]: row["state"] for row in third.run_json("apps")}["box"] == "crashing"
+    wait_until(
+        lambda: {row["name"]: row["state"] for row in third.run_json("apps")}["box"] == "crashing", 30, third.log
+    )
     second.run_json("restore", "box", "--at", "previous", "--yes", "--watch", 0)
     assert run(third, "box", "cat /srv/note") == "old"
     wait_until(lambda: not crash_loops(third), 60, "the alert is resolved")

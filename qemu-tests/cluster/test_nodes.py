@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from cluster import Cluster
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from ports import free_port
 
 
@@ -154,7 +154,7 @@ def test_revoke_names_the_members_that_have_not_heard():
         late.kill_tree()
         result = first.trousseau("node", "revoke", "n1")
         assert "Not confirmed yet by n2." in result.stdout, result
-        assert first.run_json("status")["revocation_unconfirmed_by"] == ["n2"]
+        assert wait_until_passes(lambda: first.run_json("status")["revocation_unconfirmed_by"]) == ["n2"]
         cluster.restart(2)
         wait_until(lambda: "revocation_unconfirmed_by" not in first.run_json("status"), 60, "n2 confirms")
 

@@ -103,7 +103,7 @@ def test_service_with_a_count_of_one_runs_on_one_node(cluster):
     index = wait_for_placement(cluster)
     assert count_processes() == 1
     for home in cluster:
-        assert home.services()[NAME]["runs_on"] == [f"n{index}"]
+        assert wait_until(lambda: home.services()[NAME]["runs_on"], 30, "the schedule is read") == [f"n{index}"]
         assert home.services()["metadata"]["runs_on"] == []
         assert home.run_json("status")["ready"], "a service on another node does not count as missing"
 

@@ -116,7 +116,7 @@ def alarms(home):
 def test_one_service_answers_clients_on_every_node(cluster):
     index = wait_for_host(cluster)
     for home in cluster:
-        assert home.services()["greeter"]["runs_on"] == [f"n{index}"]
+        assert wait_until(lambda: home.services()["greeter"]["runs_on"], 30, "the schedule is read") == [f"n{index}"]
         # This includes the processes of these services, and their streams to other nodes.
         wait_until(lambda: alarms(home) == [], RESPONSE_TIMEOUT, "no process holds an unexplained descriptor")
 

@@ -10,7 +10,7 @@ import time
 import pytest
 from botocore.exceptions import ClientError
 
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from samples import BLOCK_MAX, MIB, bytes_of, refused
 
 REPAIR_TIMEOUT = 20
@@ -38,8 +38,8 @@ def new_blocks(home, before):
 
 
 def no_damage_is_reported(home):
-    status = home.run_json("status")["cluster"]
-    return status["done"] and {node["damaged"] for node in status["nodes"]} == {0}
+    status = home.run_json("status").get("cluster", {})
+    return status.get("done") and {node["damaged"] for node in status["nodes"]} == {0}
 
 
 def test_damaged_block_is_read_and_repaired_from_a_replica(cluster, report):
@@ -104,8 +104,12 @@ def test_damaged_packed_blocks_are_repaired(cluster):
     home.kill("block-store")
     home.wait_until_serving()
     assert all(home.get(key) == body for key, body in objects.items())
-    # Blocks that were not read may still be in transfer; those that were read are local.
-    assert {node["damaged"] for node in home.run_json("status")["cluster"]["nodes"]} == {0}
+
+    def assert_undamaged():
+        # Blocks that were not read may still be in transfer; those that were read are local.
+        assert {node["damaged"] for node in home.run_json("status")["cluster"]["nodes"]} == {0}
+
+    wait_until_passes(assert_undamaged)
     other.kill_tree()
     assert all(home.get(key) == body for key, body in objects.items())
     cluster.restart(2).wait_until_serving()
@@ -165,7 +169,7 @@ def test_single_node_reports_a_lost_block_and_heals_on_upload(damage):
         for _ in range(2):
             with refused("InternalError", 500):
                 home.get("lost")
-        assert "home/lost" in home.log(), "the log names the object"
+        wait_until(lambda: "home/lost" in home.log(), 30, "the log names the object")
 
         def damaged():
             return [row["value"] for row in home.run_json("metrics") if row["metric"] == "blocks_damaged"]

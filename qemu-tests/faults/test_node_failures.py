@@ -12,7 +12,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from cluster import SHARDS, Cluster
 from faults import PROCESSES
-from home import START_TIMEOUT, STOP_TIMEOUT, wait_until
+from home import START_TIMEOUT, STOP_TIMEOUT, wait_until, wait_until_passes
 from samples import MIB, bytes_of, keys_of
 from small_disk import fill_until_free, small_disk
 
@@ -246,8 +246,12 @@ def test_full_node_hands_over_its_votes_and_discards_its_shards():
                 RECOVERY_TIMEOUT,
                 "it keeps only the registry",
             )
-            shards = cluster[0].run_json("status")["cluster"]["shards"]
-            assert all(len(shard["voters"]) == 3 and full.name not in shard["voters"] for shard in shards), shards
+
+            def assert_replaced():
+                shards = cluster[0].run_json("status")["cluster"]["shards"]
+                assert all(len(shard["voters"]) == 3 and full.name not in shard["voters"] for shard in shards), shards
+
+            wait_until_passes(assert_replaced)
             assert full.get("small") == b"in the metadata"
 
 

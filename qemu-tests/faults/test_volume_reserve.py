@@ -71,7 +71,7 @@ def test_uploads_are_refused_while_a_volume_is_written(cluster, disk):
     assert is_refused(s3.upload_part, UploadId=upload, PartNumber=1, Body=b"part")
     assert is_refused(s3.copy_object, CopySource="photos/old")
     assert is_refused(s3.create_multipart_upload)
-    assert "It refuses uploads" in " ".join(home.trousseau("status").stdout.split())
+    wait_until(lambda: "It refuses uploads" in " ".join(home.trousseau("status").stdout.split()), 30, home.log)
     run(home, WRITE)
     assert s3.get_object(Bucket="photos", Key="old")["Body"].read() == b"x" * 100_000
     s3.delete_object(Bucket="photos", Key="old")

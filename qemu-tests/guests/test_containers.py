@@ -104,7 +104,7 @@ def test_container_root_has_no_privileges_on_the_host(node, box):
     ]:
         result = shell(node, "box", script)
         assert result.returncode and re.search(error, result.stderr), (script, result)
-    assert "box: warn: denied system call: syslog" in node.log()
+    wait_until(lambda: "box: warn: denied system call: syslog" in node.log(), 30, node.log)
     status = shell(node, "box", "cat /proc/self/status /proc/1/status").stdout
     assert set(re.findall(r"Cap(?:Prm|Bnd):\s+(\w+)", status)) == {"00000000800405fb"}
     assert shell(node, "box", "ls /proc/1/fd; cat /proc/1/comm").stdout.split()[:5] == ["0", "1", "2", "3", "httpd"]
@@ -220,7 +220,8 @@ def test_containers_share_a_directory_but_cannot_redirect_a_mount(node, tmp_path
 
     write()
     install(node, "pair", compose, file, "--port", 8080)
-    assert shell(node, "pair", "cat /html/page; ls -A /z; touch /z/fail", "--service", "reader").stdout == "new\n"
+    script = "until test -s /html/page; do sleep 0.1; done; cat /html/page; ls -A /z; touch /z/fail"
+    assert shell(node, "pair", script, "--service", "reader").stdout == "new\n"
     node.kill("pair")
     wait_until(lambda: "worker exited with status 1; restarting it" in node.log(), 30, node.log)
     wait_until(lambda: node.services()["pair"]["state"] == "ready", 30, "the others serve without the worker")

@@ -97,7 +97,8 @@ def test_new_version_loses_no_request(home, probe):
     deploy(home, "versions", probe, "--env", "WORD=0")
     seen = set()
     with Writers(3, lambda number, _: seen.add(call(home, "versions", "" if number else "sleep"))):
-        for version in "12":
+        for previous, version in ("0", "1"), ("1", "2"):
+            wait_until(lambda: previous in seen, 30, f"the clients reach version {previous}")
             deploy(home, "versions", probe, "--env", f"WORD={version}")
             assert call(home, "versions") == version
     assert {"0", "1"} <= seen <= {"0", "1", "2"}
@@ -225,6 +226,9 @@ def test_any_node_serves_and_only_one_runs_events_and_timers(probe):
         waiting = {"Bucket": "functions-jobs", "Prefix": "events/"}
         wait_until(lambda: not home.s3.list_objects_v2(**waiting)["KeyCount"], 150, "the failed event is retried")
         wait_for_line(home, "jobs", "called: clock", 90)
-        lines = logs(home, "jobs")
+        # The line of the retry is stored later than its event is deleted.
+        lines = wait_until(
+            lambda: (text := logs(home, "jobs")).count("jobs/in/poison") >= 2 and text, 30, "the retry is logged"
+        )
         minutes = re.findall(r"(T\d+:\d+).*called: clock", lines)
-        assert len(minutes) == len(set(minutes)) and lines.count("jobs/in/poison") >= 2 and "jobs/other" not in lines
+        assert len(minutes) == len(set(minutes)) and "jobs/other" not in lines

@@ -81,7 +81,7 @@ def test_server_from_release_0_2_keeps_loopback_but_not_secrets(node, tmp_path):
     node.stop()
     node.run()
     assert source_seen_by_server(REMOTE, 8003) == "127.0.0.1"
-    assert "folder has only" in node.trousseau("logs", "old").stdout
+    wait_until(lambda: "folder has only" in node.trousseau("logs", "old").stdout, 30, node.log)
     for right in ("--loopback-clients", "--folder"):
         assert f"`trousseau app withdraw old {right}`" in findings(node)
         node.run_json("withdraw", "old", right)

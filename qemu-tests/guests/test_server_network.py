@@ -151,7 +151,7 @@ def test_server_outlives_the_orchestrator_and_a_damaged_record(node):
         (damaged := node.data / "servers.d/other.json").write_text("{")
         wait_until(lambda: node.trousseau("reload").returncode == 0, 30, node.log)
         damaged.unlink()
-        assert "an application was not started" in node.log()
+        wait_until(lambda: "an application was not started" in node.log(), 30, node.log)
         assert exchange(client) == b"port 7000" and node.pid("echo") == pid
     for daemon in ("app-spawner", "bus"):
         node.kill(daemon)

@@ -261,7 +261,8 @@ def test_postgresql_keeps_its_rows_when_it_is_killed(app):
         expected = sql("insert into notes values (7); select count(*) from notes")
         kill()
         wait_until(lambda: sql("select count(*) from notes") == expected, 60, app.log)
-    assert expected == [[1002]] and "database system is ready" in app.trousseau("logs", "db").stdout
+    assert expected == [[1002]]
+    wait_until(lambda: "database system is ready" in app.trousseau("logs", "db").stdout, 30, app.log)
     assert (
         app.run_json("caps", "--can", "app", "db")["can"]
         and not app.run_json("caps", "--can", "db", "outside:s3")["can"]
@@ -295,7 +296,7 @@ def test_internet_access_excludes_the_lan_and_this_host(app):
         )
     internet.set_records("far", SERVERS)
     wait_until(lambda: visit(f"far.{DOMAIN}") == 200, 30, app.log)
-    assert f"connected to far.{DOMAIN}:80" in app.log()
+    wait_until(lambda: f"connected to far.{DOMAIN}:80" in app.log(), 30, app.log)
     for address in ("192.168.7.1", app.router.node, "127.0.0.1", "9.9.5.5"):
         wait_until(lambda: lan.run("curl", "-s", "--noproxy", "*", address, check=False), 30, "the host reaches it")
         internet.set_records("near", address)

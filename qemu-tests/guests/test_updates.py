@@ -14,6 +14,8 @@ from replicated import crash_loops, output, shell_image
 from small_disk import small_disk
 
 SANDBOXES = pytest.mark.parametrize("name, options", [("box", []), ("plain", ["--single-user"])])
+FRAGILE = "httpd -p 8080; until test -e /srv/fail; do sleep 0.1; done; sleep 1; exit 1"
+"""It runs until `begin_crash_loop`, because `install` fails unless it sees the program ready."""
 
 
 @pytest.fixture(scope="module")
@@ -27,6 +29,12 @@ def node():
 
 def row_of(node, name):
     return next(row for row in node.run_json("apps") if row["name"] == name)
+
+
+def begin_crash_loop(node, name):
+    for volume in node.data.glob(f"server:{name}:*/**/srv"):
+        (volume / "fail").touch()
+    wait_until(lambda: crash_loops(node) == [name], 30, node.log)
 
 
 def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
@@ -85,15 +93,15 @@ def test_program_that_dies_after_it_is_ready_is_noticed(node, tmp_path):
     install(node, "brief", image(file, HTTPD), "--single-user")
     image(file, "httpd -p 8080; sleep 2; exit 1")
     assert "Nothing has changed" in install(node, "brief", file, fails=True)
-    install(node, "brief", file, "--watch", 0)
-    wait_until(lambda: crash_loops(node) == ["brief"], 30, node.log)
+    install(node, "brief", image(file, FRAGILE), "--watch", 0)
+    begin_crash_loop(node, "brief")
     assert row_of(node, "brief")["state"] == "crashing"
     node.run_json("uninstall", "brief")
 
 
 def test_first_version_has_no_previous_one_to_advise(node, tmp_path):
-    install(node, "first", image(tmp_path / "a.tar", "httpd -p 8080; sleep 1; exit 1"), "--single-user")
-    wait_until(lambda: crash_loops(node) == ["first"], 30, node.log)
+    install(node, "first", image(tmp_path / "a.tar", FRAGILE), "--single-user")
+    begin_crash_loop(node, "first")
     status = node.trousseau("status").stdout
     assert "logs first`" in status and "--at previous" not in status
     node.run_json("uninstall", "first")

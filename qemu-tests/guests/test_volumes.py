@@ -238,7 +238,7 @@ def test_rights_follow_the_application(cluster, tmp_path):
     assert (owner(cluster, "back"), owner(cluster, "front")) == (0, 1)
     fetch = "wget -qO- http://back:9000/"
     assert output(address, fetch) == "index.html"
-    assert "can lose 1000 ms of acknowledged writes" in third.trousseau("status").stdout
+    third.wait_for_status("can lose 1000 ms of acknowledged writes")
     third.run_json("withdraw", "front", "--use", "back")
     wait_until(lambda: shell(address, fetch)[0], 60, "the node that runs it applies the change")
     for name in ("front", "back"):
