@@ -185,6 +185,13 @@ def files_in(directory):
     return paths | {"IMAGE": shell_image(directory / "image.tar")}
 
 
+def complete_report(home, command):
+    """The output of `status` or `overview`, unless a check has timed out."""
+    report = home.run_json(command)
+    is_unknown = isinstance(report.get("cluster"), dict) and "unknown" in report["cluster"]
+    return not report.get("incomplete") and not is_unknown and report
+
+
 def run_script(script, built, directory):
     """Command → exit status and output, on a node that was started with every released flag."""
     values = files_in(directory)
@@ -199,6 +206,9 @@ def run_script(script, built, directory):
         wait_until(lambda: "cellar" in home.trousseau("layout", "assign", "cellar").stdout, 60, "it has joined")
         outputs = {"up": (0, home.ready)}
         for line in script.splitlines() + REFUSED:
+            if line in ("status", "overview"):
+                outputs[line] = 0, wait_until(lambda: complete_report(home, line), 60, f"`{line}` is complete")
+                continue
             result = home.trousseau(*(values.get(word, word) for word in line.split()), "--json", within=300)
             assert result.stdout or line in REFUSED, f"{built} {line}: {result.stderr}"
             outputs[line] = result.returncode, json.loads(result.stdout or "null")
@@ -253,7 +263,8 @@ def test_new_spellings_work_with_a_released_node():
         for line, released in {
             "node list": "members", "key first": "first-key", "bucket snapshot list photos": "snapshot list photos",
         }.items():
-            assert run(line) == home.run_json(*released.split())
+            # A new node still adds services to its row.
+            wait_until(lambda: run(line) == home.run_json(*released.split()), 30, f"`{line}` matches `{released}`")
 
 
 def test_every_released_flag_is_still_in_the_help(old_program):

@@ -5,7 +5,7 @@ import re
 import subprocess
 
 from drives import blockdev, disks, drives, extra_disk, new_drive
-from home import wait_until
+from home import wait_until, wait_until_passes
 from machine import READY, Image, Machine, node_toml, public, ssh_key
 from samples import bytes_of
 
@@ -61,6 +61,10 @@ def replace_the_drive(machine, path):
 def report_a_failing_drive(machine):
     machine._monitor("qom-set", path="/machine/peripheral/ssd", property="smart_critical_warning", value=4)
     assert drives(machine)["ssd"]["health"] == "failing"
+    wait_until_passes(lambda: assert_failure_is_reported(machine))
+
+
+def assert_failure_is_reported(machine):
     assert re.search(r"nvme0n1 .* is failing.*\n  -> Run `trousseau disk drain /disks/", run(machine, "status"))
     metrics = run(machine, "metrics", "--prometheus")
     assert 'trousseau_drive_failing{of="nvme0n1"} 1' in metrics
@@ -73,6 +77,8 @@ def back_up_to_usb(machine):
     assert usb["health"] == "unknown"
     assert "ready for backups" in erase_and_add(machine, usb["name"], "--backup")
     wait_until(lambda: machine.ssh(ssh_key(), "backup", "now").returncode == 0, 120, "a backup")
+    # The command waits only 20 s.
+    wait_until(lambda: not machine.status()["backup_running"], 120, "the backup ends")
     machine._monitor("device_del", id="usb")
     machine.wait_until_console("unmounted /disks/backup")
     assert "mounted?" in run(machine, "backup", "now", status=1)

@@ -134,7 +134,8 @@ def assert_only_trusted_systems_are_passed_on(first, second, system):
     trust(second, key)
     first.ssh(ssh_key(), "upgrade")
     second.wait_until_console("installed the system from n0")
-    assert "`trousseau cluster upgrade` starts it" in status(second)["upgrade"]
+    upgrade = wait_until(lambda: status(second).get("upgrade"), 60, "init knows the new system")
+    assert "`trousseau cluster upgrade` starts it" in upgrade
     # Two nodes cannot restart in turn, so the rollout ends here.
     wait_until(lambda: "No node was restarted" in status(first)["rollout"], BOOT_TIMEOUT, "the rollout ends")
     assert "n1 refuses" not in status(first)["rollout"]

@@ -10,7 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from cluster import Cluster, Writers
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from outside import Outside
 from samples import bytes_of
 from variants import UNPRIVILEGED_THEN_ROOT
@@ -94,7 +94,7 @@ def test_restored_node_looks_the_same_to_clients(user, tmp_path):
         again = home.run_json("backup", backup)
         assert again["written_bytes"] == 0, "nothing has changed"
         assert home.run_json("snapshot", "list", "plain") == [], "its snapshots are removed"
-        assert time.time() - home.run_json("status")["last_backup_ms"] / 1000 < 60
+        assert time.time() - wait_until_passes(lambda: home.run_json("status")["last_backup_ms"]) / 1000 < 60
 
         home.put("100", b"changed after the backup", bucket="plain")
         restored = other.run_json("restore", backup)

@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from botocore.exceptions import ClientError
 
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 from samples import bytes_of
 
 
@@ -144,14 +144,14 @@ def test_unreadable_object_is_reported_and_the_rest_is_saved(tmp_path):
         [block] = node.data.glob("blocks/files/*/*")
         flip(block, 1_000)
         node.put("later", b"later", bucket="data")
-        last_backup_ms = node.run_json("status")["last_backup_ms"]
+        last_backup_ms = wait_until_passes(lambda: node.run_json("status")["last_backup_ms"])
         status, first = run(node, "backup", tmp_path, "--keep", 1)
         assert status == 1 and [(loss["bucket"], loss["key"]) for loss in first["unsaved"]] == [("data", "rotten\n")]
         second = node.trousseau("backup", tmp_path, "--keep", 1)
         assert second.returncode == 1 and 'bucket data, key "rotten\\n"' in second.stderr
         kept = backups(node, tmp_path)
         assert len(kept) == 2 and kept[0] == complete and first["backup"] not in kept
-        assert node.run_json("status")["last_backup_ms"] == last_backup_ms
+        assert wait_until_passes(lambda: node.run_json("status")["last_backup_ms"]) == last_backup_ms
         status, restored = run(node, "restore", tmp_path, "--bucket", "data", "--as", "again")
         assert status == 1 and [loss["key"] for loss in restored["lost"]] == ["rotten\n"]
         assert objects(node, "again") == expected | {"later": b"later"}

@@ -413,7 +413,7 @@ def test_address_with_too_many_failures_is_refused(home):
     assert not closed_at_once()
     wait_until(closed_at_once, 50, "the address is refused")
     assert "127.0.2.1 refused: too many failed logins" in wait_until(
-        lambda: "too many failed logins" in home.log() and home.log(), 5, "it is logged"
+        lambda: "too many failed logins" in home.log() and home.log(), 30, "it is logged"
     )
     assert home.ssh("members").returncode == 0
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from guests import HTTPD, get, image, install
-from home import Home
+from home import Home, wait_until
 from hosts import KILL, PROXMOX, denying, in_container, namespaces
 from ports import free_port
 
@@ -55,7 +55,9 @@ def test_doctor_changes_nothing_and_agrees_with_status(user):
     with Home(user) as home:
         before, found = set(home.directory.rglob("*")), missing(home)
         assert set(home.directory.rglob("*")) == before
-        assert not [path for level in ("", "*/") for path in Path("/sys/fs/cgroup").glob(f"{level}.trousseau-*")]
+        # test_examples.py may be running `doctor` at this moment.
+        cgroups = [path for level in ("", "*/") for path in Path("/sys/fs/cgroup").glob(f"{level}.trousseau-*")]
+        wait_until(lambda: not any(path.exists() for path in cgroups), 30, f"{cgroups} are removed")
         assert ("root" in found) == (user == "nobody")
         text = home.trousseau("doctor").stdout
         assert all(one["cost"] in text and one["fix"].splitlines()[-1] in text for one in found.values())

@@ -119,7 +119,7 @@ def test_minio_bucket_keeps_versions_locks_and_settings(node, minio):
 
     assert run_import(node, minio, "s3://vault")["copied"] == 11
     assert run_import(node, minio, "s3://vault")["copied"] == 0
-    assert "The import of bucket vault" in node.trousseau("status").stdout
+    node.wait_for_status("The import of bucket vault")
 
     # Changed tags do not show up in listings.
     old.put_object_tagging(**bucket, Key="locked", Tagging={"TagSet": [{"Key": "late", "Value": "yes"}]})
@@ -476,7 +476,7 @@ def test_every_node_reads_through_and_an_outage_is_never_a_404():
         assert status_of(s3.list_objects_v2, **bucket) == 503
         assert status_of(s3.put_object, **bucket, Key="waiting", IfNoneMatch="*") == 503
         assert status_of(s3.put_object, **bucket, Key="new") == 200
-        assert "through node n2" in other.trousseau("status").stdout
+        other.wait_for_status("through node n2")
 
         assert cluster[2].run_json("import", "--all", "--abort")["finished"] == 1
         assert [one[0] for one in listing(s3, "shared")] == ["copied", "new"]

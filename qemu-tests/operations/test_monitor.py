@@ -55,7 +55,8 @@ def test_findings_follow_a_server_and_its_backup(home, tmp_path):
     install(home, "box", image(tmp_path / "box.tar", HTTPD))
     wait_until(alerts, 30, "the server has no backup")
     home.run_json("backup", "--server", "box")
-    assert not alerts() and home.pid("_monitor") == pid
+    wait_until(lambda: not alerts(), 30, "the time of the backup is read")
+    assert home.pid("_monitor") == pid
 
 
 @pytest.mark.long

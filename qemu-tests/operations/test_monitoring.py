@@ -91,7 +91,9 @@ def test_requests_are_logged_unless_the_bucket_disables_it(home, bucket):
         home.run_json("bucket", "log", bucket, state)
         home.put(state, b"", bucket)
         home.visit(f"{bucket}.localhost", f"/{state}")
-    rows = home.run_json("logs", "--requests", "--bucket", bucket)
+    # A request is logged after its response is sent.
+    words = "logs", "--requests", "--bucket", bucket
+    rows = wait_until(lambda: len(found := home.run_json(*words)) >= 5 and found, 30, "all requests are logged")
     assert [(row["caller"], row["operation"], row["object"], row["status"]) for row in rows] == [
         ("root", "CreateBucket", None, 200), ("root", "PutObject", name, 200), (None, "GetObject", "k", 403),
         ("root", "PutObject", "on", 200), (None, "Visit", "on", 200),

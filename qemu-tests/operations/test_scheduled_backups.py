@@ -91,13 +91,13 @@ def test_node_backs_up_to_a_bucket_and_resumes_after_a_crash(home, bucket, tmp_p
                 assert proxy.has_stalled.wait(60)
                 assert "already running" in refusal(node)
                 assert "ALARM" not in node.trousseau("caps").stdout
-                before = node.run_json("status")
+                before = wait_until(lambda: "last_backup_ms" in (now := node.run_json("status")) and now, 30, node.log)
                 assert before["backup_running"]
                 node.kill_tree()
             proxy.stalls = False
             node.run()
             status = wait_until(
-                lambda: (now := wait_for_backup(node))["last_backup_ms"] > before["last_backup_ms"] and now,
+                lambda: (now := wait_for_backup(node)).get("last_backup_ms", 0) > before["last_backup_ms"] and now,
                 30,
                 "the backup is repeated at once, despite its old lock",
             )
@@ -124,7 +124,8 @@ def test_failure_is_reported_until_its_cause_is_removed(home, bucket, tmp_path):
         assert 0 < status["backup_next_ms"] / 1000 - time.time() <= 60 and status["backup_last_success_ms"] is None
         assert "403 Forbidden" in refusal(node)
         assert 60 < node.run_json("status")["backup_next_ms"] / 1000 - time.time() <= 120
-        assert "403 Forbidden" in node.run_json("findings")["findings"][0]["what"], "it raises an alert"
+        alerts = wait_until(lambda: node.run_json("findings")["findings"], 30, "it raises an alert")
+        assert "403 Forbidden" in alerts[0]["what"]
 
         restart(**keys)
         assert "findings" not in wait_for_backup(node)

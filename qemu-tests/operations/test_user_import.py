@@ -132,7 +132,7 @@ def test_interrupted_import_continues_over_ssh(home, tmp_path, size):
     with subprocess.Popen([home.program, "--data", home.data, "user", "import", file]) as first:
         wait_until(lambda: home.trousseau("user", "show", names[0]).returncode == 0, 60, "the import has begun")
         first.kill()
-    home.run_json("restart", "metadata")
+    home.restart_service("metadata")
     assert "admin role" in home.ssh("user", "import", "-", key="inspect", input=file.read_text()).stderr
     result = home.ssh("user", "import", "-", "--json", input=file.read_text())
     assert result.returncode == 0, result.stderr

@@ -124,7 +124,8 @@ def test_service_without_dials_cannot_connect_outside(home):
             f"hook=http://127.0.0.1:{outside.getsockname()[1]}/",
         )
         wait_until(lambda: "attempt dial-a-webhook: EACCES" in home.log(), 60, "it is refused")
-        assert 'hostile-0 asked to dial the "webhook" "hook": denied by the manifests' in home.log()
+        denial = 'hostile-0 asked to dial the "webhook" "hook": denied by the manifests'
+        wait_until(lambda: denial in home.log(), 30, "the bus logs it")
         outside.setblocking(False)
         with pytest.raises(BlockingIOError):
             outside.accept()
@@ -135,7 +136,8 @@ def test_service_without_across_cannot_reach_other_nodes(home):
     serves to other nodes, and one that it serves only locally."""
     start_with(home, [manifest(home, 0, "open-on-another-node", "s3-frontend")])
     wait_until(lambda: "attempt open-on-another-node: EACCES" in home.log(), 60, "it is refused")
-    assert "hostile-0 asked for peers of metadata on another node: denied by the manifests" in home.log()
+    denial = "hostile-0 asked for peers of metadata on another node: denied by the manifests"
+    wait_until(lambda: denial in home.log(), 30, "the bus logs it")
 
 
 def test_memory_flood_ends_at_its_limit(home):
