@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use tokio::sync::{Mutex, oneshot};
+use tokio::task::{JoinHandle, spawn_local};
 
 /// Why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +95,7 @@ impl<C: Conversation> Client<C> {
             next: Cell::new(0),
             ended: Cell::new(false),
         });
-        tokio::task::spawn_local(shared.clone().run());
+        spawn_local(shared.clone().run());
         Self {
             _guard: Rc::new(CloseOnDrop(shared.channel.clone())),
             shared,
@@ -238,6 +239,12 @@ impl<C: Conversation> Drop for PendingCall<'_, C> {
     }
 }
 
+type Task<T> = JoinHandle<Result<T, CallError>>;
+
+async fn joined<T>(task: Task<T>) -> Result<T, CallError> {
+    task.await.unwrap_or(Err(CallError::NotSent))
+}
+
 /// The restricted bus channel of this process, which provides connections by name.
 #[derive(Clone)]
 pub struct Bus {
@@ -264,11 +271,7 @@ impl Bus {
     /// packets if the service runs on this node, and a byte stream if it is placed on another node.
     /// Waits while the service restarts or moves; the bus limits the time.
     pub async fn open(&self, service: &str, granted: &str) -> Result<AsyncChannel, CallError> {
-        let call = ConnectCall::Open {
-            service: service.into(),
-            conversation: granted.into(),
-        };
-        self.channel(call).await
+        joined(self.start_opening(service, granted, None)).await
     }
 
     /// Connects to `service` on this node, for a process that passes the connection on. Like every
@@ -291,20 +294,30 @@ impl Bus {
         granted: &str,
         node: &str,
     ) -> Result<AsyncChannel, CallError> {
-        let call = ConnectCall::OpenOn {
-            node: node.into(),
-            service: service.into(),
-            conversation: granted.into(),
-        };
-        self.channel(call).await
+        joined(self.start_opening(service, granted, Some(node.into()))).await
     }
 
     /// Requests a connection in a task that outlives a cancelled caller. A TCP socket that nobody
     /// shuts down would stay open in the bus, and count against this service's limit.
-    async fn channel(&self, call: ConnectCall) -> Result<AsyncChannel, CallError> {
-        let bus = self.clone();
-        let opening = tokio::task::spawn_local(async move { bus.request_channel(&call).await });
-        opening.await.unwrap_or(Err(CallError::NotSent))
+    fn start_opening(
+        &self,
+        service: &str,
+        granted: &str,
+        node: Option<String>,
+    ) -> Task<AsyncChannel> {
+        let (bus, service, conversation) = (self.clone(), service.into(), granted.into());
+        let call = match node {
+            None => ConnectCall::Open {
+                service,
+                conversation,
+            },
+            Some(node) => ConnectCall::OpenOn {
+                node,
+                service,
+                conversation,
+            },
+        };
+        spawn_local(async move { bus.request_channel(&call).await })
     }
 
     /// Requests a connection, and uses the transport that the bus reports.
@@ -385,7 +398,26 @@ pub struct Link<C: Conversation> {
     granted: &'static str,
     /// The name of the node. `None` for this node, or wherever the service is placed.
     node: Option<String>,
-    current: Mutex<Option<Client<C>>>,
+    current: Rc<Slot<C>>,
+    /// Held by the caller that waits for the bus.
+    connecting: Mutex<()>,
+}
+
+/// The latest connection of a link.
+struct Slot<C: Conversation>(RefCell<Option<Client<C>>>);
+
+impl<C: Conversation> Slot<C> {
+    fn usable(&self) -> Option<Client<C>> {
+        let is_usable = |client: &&Client<C>| !client.ended() && !client.needs_replacement();
+        self.0.borrow().as_ref().filter(is_usable).cloned()
+    }
+
+    /// Returns the client to use. `channel` is closed if another attempt has succeeded first.
+    fn fill(&self, channel: AsyncChannel) -> Client<C> {
+        let client = self.usable().unwrap_or_else(|| Client::over(channel));
+        self.0.replace(Some(client.clone()));
+        client
+    }
 }
 
 /// The maximum number of attempts of a call that is safe to repeat.
@@ -399,7 +431,8 @@ impl<C: Conversation> Link<C> {
             service,
             granted: C::NAME,
             node: None,
-            current: Mutex::new(None),
+            current: Rc::new(Slot(RefCell::default())),
+            connecting: Mutex::default(),
         }
     }
 
@@ -422,27 +455,24 @@ impl<C: Conversation> Link<C> {
     /// The current connection, or a new one. A caller with state on the connection (writers, pins)
     /// must keep using the same client.
     pub async fn client(&self) -> Result<Client<C>, CallError> {
-        let mut current = self.current.lock().await;
-        let usable = |client: &&Client<C>| !client.ended() && !client.needs_replacement();
-        if let Some(client) = current.as_ref().filter(usable) {
-            return Ok(client.clone());
+        let _turn = self.connecting.lock().await;
+        if let Some(client) = self.current.usable() {
+            return Ok(client);
         }
-        let (bus, service, granted) = (&self.bus, self.service, self.granted);
-        let client = Client::over(match &self.node {
-            None => Box::pin(bus.open(service, granted)).await?,
-            Some(node) => Box::pin(bus.open_on(service, granted, node)).await?,
-        });
-        *current = Some(client.clone());
-        Ok(client)
+        // The task keeps a connection that arrives after this caller has given up. Callers that
+        // have queued behind a failed attempt may each have too little time left for a handshake.
+        let (service, node) = (self.service, self.node.clone());
+        let opening = self.bus.start_opening(service, self.granted, node);
+        let current = self.current.clone();
+        let filling = spawn_local(async move { Ok(current.fill(joined(opening).await?)) });
+        joined(filling).await
     }
 
     /// The number of bytes received on the current connection to another node, including those of
     /// incomplete responses. It shows whether a long call makes progress.
     pub fn received_bytes(&self) -> u64 {
-        let current = self.current.try_lock().ok();
-        current.map_or(0, |current| {
-            current.as_ref().map_or(0, Client::received_bytes)
-        })
+        let current = self.current.0.borrow();
+        current.as_ref().map_or(0, Client::received_bytes)
     }
 
     /// Makes one call, on a new connection if the old one has ended. Never sends it twice.

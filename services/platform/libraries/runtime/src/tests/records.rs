@@ -1,7 +1,7 @@
 //! Tests of streams whose TLS records the service handles itself.
 
 use super::*;
-use crate::Bus;
+use crate::{Bus, Link};
 use protocol::bus::{BusError, Connect, ConnectAnswer, ConnectCall};
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
 use tls_records::{Opened, Opener, Sealer};
@@ -89,24 +89,61 @@ fn changed_or_truncated_records_end_the_stream() {
     }
 }
 
+/// A service's bus channel, and the bus's end of it.
+fn bus() -> (Bus, AsyncChannel) {
+    let (near, far) = Channel::pair().unwrap();
+    (Bus::new(near).unwrap(), AsyncChannel::new(far).unwrap())
+}
+
+/// Cancels `caller` when its request has reached the bus. Returns the number of the request.
+async fn cancelled_request(caller: impl Future, far: &AsyncChannel) -> u32 {
+    let request = tokio::select! {
+        _ = caller => panic!("the bus has not answered"),
+        request = far.receive() => request.unwrap().unwrap(),
+    };
+    let request = wire::decode::<Connect, Numbered<ConnectCall>>(&request.bytes);
+    request.unwrap().id
+}
+
+/// Answers a request. Returns the peer, and the bus's duplicate of the service's end.
+async fn grant(far: &AsyncChannel, id: u32) -> (AsyncChannel, OwnedFd) {
+    let ((duplicate, peer), [our_keys, their_keys]) = (pair(), keys());
+    let body = Ok::<_, BusError>(ConnectAnswer::OpenedWithKeys(our_keys));
+    let answer = wire::encode::<Connect>(&Numbered { id, body }).unwrap();
+    far.send(&answer, &[duplicate.as_fd()]).await.unwrap();
+    let peer = AsyncChannel::with_keys(peer, &their_keys).unwrap();
+    (peer, duplicate)
+}
+
 #[test]
 fn connection_for_a_cancelled_caller_is_shut_down() {
-    with_service(async |_| {
-        let (near, far) = Channel::pair().unwrap();
-        let (bus, far) = (Bus::new(near).unwrap(), AsyncChannel::new(far).unwrap());
-        let request = tokio::select! {
-            _ = bus.open_on("echo", "echo", "n2") => panic!("the bus has not answered"),
-            request = far.receive() => request.unwrap().unwrap(),
-        };
-        let request = wire::decode::<Connect, Numbered<ConnectCall>>(&request.bytes).unwrap();
-        // Like the bus, the test keeps a duplicate of the service's end.
-        let ((duplicate, peer), [our_keys, their_keys]) = (pair(), keys());
-        let (id, body) = (request.id, ConnectAnswer::OpenedWithKeys(our_keys));
-        let body = Ok::<_, BusError>(body);
-        let answer = wire::encode::<Connect>(&Numbered { id, body }).unwrap();
-        far.send(&answer, &[duplicate.as_fd()]).await.unwrap();
-        let peer = AsyncChannel::with_keys(peer, &their_keys).unwrap();
+    run(async {
+        let (bus, far) = bus();
+        let id = cancelled_request(bus.open_on("echo", "echo", "n2"), &far).await;
+        let (peer, _duplicate) = grant(&far, id).await;
         assert!(peer.receive().await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn link_keeps_the_first_connection_that_arrives_too_late() {
+    run(async {
+        let (bus, far) = bus();
+        let link = Link::<Echo>::on(bus, "echo", "n2");
+        let slow = cancelled_request(link.client(), &far).await;
+        let quick = cancelled_request(link.client(), &far).await;
+        let (kept, _duplicate) = grant(&far, quick).await;
+        let (surplus, _duplicate) = grant(&far, slow).await;
+        assert!(surplus.receive().await.unwrap().is_none());
+
+        let call = vec![7];
+        tokio::select! {
+            _ = link.call(&call) => panic!("the peer has not answered"),
+            _ = far.receive() => panic!("the link has requested a third connection"),
+            received = kept.receive() => assert!(received.unwrap().is_some()),
+        }
+        drop(link);
+        assert!(kept.receive().await.unwrap().is_none());
     });
 }
 
