@@ -128,7 +128,7 @@ impl Session {
             // Otherwise this thread would receive the signals that a trial blocks.
             crate::progress::block_signals_in_thread();
             while poll(&mut [PollFd::new(&self.channel, PollFlags::HUP)], None).is_err() {}
-            std::process::exit(0)
+            runtime::exit_immediately(0)
         };
         std::thread::Builder::new()
             .spawn(watch)

@@ -48,5 +48,5 @@ pub use serve::{
     serve_all, supervise, supervise_with_handler, supervise_with_updates,
 };
 pub use stream::{Stream, receive_some, send_some};
-pub use sys::prefer_stable_source;
+pub use sys::{exit_immediately, prefer_stable_source};
 pub use wait::{wait, wait_for, wait_on};

@@ -45,7 +45,7 @@ impl LimitWarning {
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         line("error", format_args!("{panic}"));
-        std::process::exit(101);
+        crate::exit_immediately(101);
     }));
 }
 

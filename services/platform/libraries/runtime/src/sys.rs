@@ -1,6 +1,6 @@
 //! The unsafe code of this crate, which handles raw descriptors: the start channel that the spawner
-//! passes as descriptor 3, the registration with tokio, the control records of kernel TLS, and a
-//! socket option that no crate wraps.
+//! passes as descriptor 3, the registration with tokio, the control records of kernel TLS, and two
+//! calls that no crate wraps.
 #![allow(
     unsafe_code,
     reason = "a number becomes an owned descriptor exactly once, here; and no library sends a record's type"
@@ -29,6 +29,13 @@ pub(crate) fn start_channel() -> Option<OwnedFd> {
     // process opened or took it before (this is the first statement of every role), and `TAKEN`
     // makes this the only owner.
     Some(unsafe { OwnedFd::from_raw_fd(3) })
+}
+
+/// Ends the process from any thread. If two threads exit through `std` at the same time, the second
+/// one calls pause(2), which the profiles do not allow.
+pub fn exit_immediately(status: i32) -> ! {
+    // SAFETY: _exit has no preconditions.
+    unsafe { libc::_exit(status) }
 }
 
 /// Makes an unconnected IPv6 socket prefer a stable source address to a temporary one (RFC 5014).
