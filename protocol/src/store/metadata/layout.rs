@@ -31,8 +31,8 @@ pub enum LayoutEdit {
 /// The layout, for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutReport {
-    /// Incremented by each change. To apply a layout, the operator names the version that they have
-    /// reviewed.
+    /// To apply a layout, the operator names the version that they have reviewed. Compare it only
+    /// for equality: during a move it is a fingerprint, not a counter.
     pub version: u64,
     /// The current arrangement of blocks.
     pub present: ArrangementReport,
