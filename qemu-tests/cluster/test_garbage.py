@@ -109,7 +109,7 @@ def test_returning_disk_drops_deleted_blocks():
         def is_clean():
             """The scheduled sweep must remove the garbage. Meanwhile `status` must not report
             garbage as data at risk."""
-            status = cluster[0].run_json("status")["cluster"]
+            status = cluster[0].cluster_status()
             assert status["state"] in ("safe", "degraded", "not known yet"), status
             assert not any(blocks(home) & garbage for home in survivors), "no deleted block returns"
             return not blocks(restarted) & garbage
@@ -118,6 +118,6 @@ def test_returning_disk_drops_deleted_blocks():
         wait_until(is_clean, CATCH_UP_TIMEOUT, "the returned node has dropped the garbage")
         print(f"dropped {time.monotonic() - start:.0f} s after the node's return")
         wait_until(
-            lambda: cluster[0].run_json("status")["cluster"]["done"], CATCH_UP_TIMEOUT, "all three nodes are in sync"
+            lambda: cluster[0].cluster_status()["done"], CATCH_UP_TIMEOUT, "all three nodes are in sync"
         )
         assert all(home.get("stays") == bytes_of(MIB, 1) for home in cluster)

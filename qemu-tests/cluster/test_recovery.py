@@ -47,7 +47,7 @@ def states(home):
 
 
 def wait_until_done(home):
-    wait_until(lambda: home.run_json("status")["cluster"]["done"], TIMEOUT, lambda: home.trousseau("status").stdout)
+    wait_until(lambda: home.cluster_status()["done"], TIMEOUT, lambda: home.trousseau("status").stdout)
 
 
 def test_survivor_recovers_from_two_successive_majority_losses():
@@ -133,7 +133,7 @@ def test_survivors_recover_from_lost_shards_and_partitions():
 
         def damaged():
             return {
-                (item["bucket"], item["key"]) for item in survivors[0].run_json("status")["cluster"]["damaged_objects"]
+                (item["bucket"], item["key"]) for item in survivors[0].cluster_status()["damaged_objects"]
             }
 
         wait_until(lambda: damaged() & {(kept, key) for key in scattered}, TIMEOUT, "lost objects are reported")

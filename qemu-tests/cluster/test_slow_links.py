@@ -107,7 +107,7 @@ def test_move_sends_each_block_once_at_the_configured_rate(tmp_path):
             assert first.trousseau(*args).returncode == 0
 
         def shows_time_left():
-            findings = first.run_json("status")["cluster"]["findings"]
+            findings = first.cluster_status()["findings"]
             return any(
                 item["what"].startswith("n2 is missing") and item["what"].endswith(" left.") for item in findings
             )

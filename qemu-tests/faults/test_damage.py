@@ -107,7 +107,7 @@ def test_damaged_packed_blocks_are_repaired(cluster):
 
     def assert_undamaged():
         # Blocks that were not read may still be in transfer; those that were read are local.
-        assert {node["damaged"] for node in home.run_json("status")["cluster"]["nodes"]} == {0}
+        assert {node["damaged"] for node in home.cluster_status()["nodes"]} == {0}
 
     wait_until_passes(assert_undamaged)
     other.kill_tree()

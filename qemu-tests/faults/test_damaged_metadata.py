@@ -83,7 +83,7 @@ def test_damaged_log_is_repaired_from_other_nodes():
             zero_page(path)
         restarted = cluster.restart(1)
         assert "copies its metadata from the other nodes" in restarted.log()
-        wait_until(lambda: restarted.run_json("status")["cluster"]["done"], START_TIMEOUT * 2, "it has caught up")
+        wait_until(lambda: restarted.cluster_status()["done"], START_TIMEOUT * 2, "it has caught up")
         cluster[2].kill_tree()
         assert stored_numbers(restarted) == set(range(OBJECTS))
 
@@ -118,7 +118,7 @@ def test_only_voter_stops_until_the_loss_is_accepted(are_tables_lost):
         # The other node must not take the shorter log for an old disk.
         assert damaged.stop() == 0
         cluster.restart(0)
-        wait_until(lambda: other.run_json("status")["cluster"]["done"], START_TIMEOUT * 2, "all shards are in place")
+        wait_until(lambda: other.cluster_status()["done"], START_TIMEOUT * 2, "all shards are in place")
         for home in cluster:
             listings = [set(keys_of(home.s3.list_objects_v2(Bucket=bucket))) for bucket in buckets]
             assert all("new" in keys and (are_tables_lost or "0" in keys) for keys in listings), listings

@@ -179,7 +179,7 @@ def test_cluster_refills_a_dead_disk(disks, trigger):
         first.die()
         bodies |= fill(home, "after", 4)
         assert listed(home, first)["state"] in ("failed", "missing")
-        assert home.run_json("status")["cluster"]["state"] != "safe"
+        assert home.cluster_status()["state"] != "safe"
         if trigger == "reads":
             assert_readable(home, bodies)
         wait_until(lambda: second.blocks() == set(other.blocks()), 2 * TIMEOUT, "the other disk has all blocks")

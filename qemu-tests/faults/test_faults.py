@@ -30,7 +30,7 @@ def test_loss_of_a_zone_causes_no_client_errors(how, pause, report):
             homes[0].s3.create_bucket(Bucket=bucket)
         # Until a store knows that the move has finished, it requires copies on the first node, too.
         time.sleep(3)
-        leads = {node["node"]: len(node["leads"]) for node in homes[0].run_json("status")["cluster"]["nodes"]}
+        leads = {node["node"]: len(node["leads"]) for node in homes[0].cluster_status()["nodes"]}
         led, lost = max((sum(leads[homes[number].name] for number in zone), zone) for zone in ([0, 3], [1], [2]))
         survivors = [home for number, home in enumerate(homes) if number not in lost]
         done, failures, timings = threading.Event(), [], []

@@ -33,5 +33,5 @@ def test_leader_with_a_hung_disk_hands_over_its_shards():
             for bucket in buckets:
                 others[1].s3.put_object(Bucket=bucket, Key="later", Body=b"")
         assert "the disk does not respond" in hung.log()
-        wait_until(lambda: hung.run_json("status")["cluster"]["safe"], 120, "the node catches up")
+        wait_until(lambda: hung.cluster_status()["safe"], 120, "the node catches up")
         assert all(hung.get("key", bucket) == b"during" for bucket in buckets)

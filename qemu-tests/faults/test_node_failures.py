@@ -177,7 +177,7 @@ def test_disk_rolled_back_to_an_old_copy_loses_nothing(report):
     next."""
 
     def is_healthy():
-        status = cluster[0].run_json("status")["cluster"]
+        status = cluster[0].cluster_status()
         return status["safe"] and status["done"]
 
     with Cluster.of(3) as cluster:
@@ -248,7 +248,7 @@ def test_full_node_hands_over_its_votes_and_discards_its_shards():
             )
 
             def assert_replaced():
-                shards = cluster[0].run_json("status")["cluster"]["shards"]
+                shards = cluster[0].cluster_status()["shards"]
                 assert all(len(shard["voters"]) == 3 and full.name not in shard["voters"] for shard in shards), shards
 
             wait_until_passes(assert_replaced)

@@ -21,7 +21,7 @@ def wait_for_finding(node, text):
     """Waits for a finding with this text; returns the cluster's state and the finding."""
 
     def found():
-        cluster = node.run_json("status")["cluster"]
+        cluster = node.cluster_status()
         return next(((cluster, item) for item in cluster.get("findings", []) if text in item["what"]), None)
 
     return wait_until(found, 60, lambda: node.trousseau("status").stdout)

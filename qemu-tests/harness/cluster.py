@@ -107,7 +107,7 @@ class Cluster:
             assert result.returncode == 0, result.stderr
         # Until the move is done, each block also needs a replica on the first node, and that node
         # is the only voter in each shard.
-        wait_until(lambda: first.run_json("status")["cluster"]["done"], within, "blocks and voters are in place")
+        wait_until(lambda: first.cluster_status()["done"], within, "blocks and voters are in place")
 
     def wait_until_replicated(self, within=REPLICATION_TIMEOUT):
         wait_until(lambda: not any(home.pending_copies() for home in self.homes), within, "no replica is missing")

@@ -311,10 +311,10 @@ class Home(Store):
         self.launcher.stdout.close()
 
     @contextmanager
-    def paused(self):
-        """Stops all processes of the node during the `with` block, as for a snapshot of its
+    def paused(self, name=None):
+        """Stops one process of the node during the `with` block, or all, as for a snapshot of its
         disk."""
-        pids = [int(pid) for pid in self._tree()]
+        pids = [self.pid(name)] if name else [int(pid) for pid in self._tree()]
         for pid in pids:
             with suppress(ProcessLookupError):  # A short-lived process of a guest.
                 os.kill(pid, signal.SIGSTOP)
@@ -373,6 +373,14 @@ class Home(Store):
         subprocess.TimeoutExpired."""
         command = self._as_user(["--data", self.data, *args])
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=within)
+
+    def cluster_status(self):
+        """The `cluster` of `status`. A busy node knows none while its own services respond late."""
+        def known():
+            cluster = self.run_json("status").get("cluster", {})
+            return "state" in cluster and cluster
+
+        return wait_until(known, 30, "the node knows the state of its cluster")
 
     def wait_for_status(self, text, within=60):
         """`status` leaves out what a busy node cannot collect in time."""

@@ -31,7 +31,7 @@ class MixedCluster(Cluster):
     def wait_until_each_reports(self, **expected):
         """Waits until the `status` of every node shows the values `expected` for all nodes."""
         def reported(home):
-            return [{name: node[name] for name in expected} for node in home.run_json("status")["cluster"]["nodes"]]
+            return [{name: node[name] for name in expected} for node in home.cluster_status()["nodes"]]
 
         for home in self:
             wait_until(

@@ -67,6 +67,7 @@ class Receiver:
         self._server = None
         self._released = threading.Event()
         self._connections = set()
+        self._responding = threading.Lock()
 
     def events(self, bucket):
         """The events of a bucket so far, in order."""
@@ -98,6 +99,10 @@ class Receiver:
                 if receiver.response_status == HANG:
                     receiver._released.wait()
                 status = 503 if receiver.response_status == HANG else receiver.response_status
+                with receiver._responding:
+                    self.respond(status, body)
+
+            def respond(self, status, body):
                 if 200 <= status < 300:
                     message = json.loads(body)
                     if "Records" in message:
@@ -125,12 +130,12 @@ class Receiver:
         return self
 
     def stop(self):
-        """Stops listening and closes all connections."""
+        """Stops listening and closes all connections. A recorded event still gets its response."""
         self._server.shutdown()
         self._server.server_close()
         self._released.set()
         for connection in list(self._connections):
-            with suppress(OSError):
+            with self._responding, suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
 
     def __enter__(self):

@@ -347,7 +347,7 @@ def test_cluster_grows_and_stays_visible_without_a_quorum(log_in, wiki):
         operator.sees("Staged")
         operator.check_view("cluster")
         operator.do("Apply")
-        wait_until(lambda: first.run_json("status")["cluster"]["done"], 120, "the layout is in place")
+        wait_until(lambda: first.cluster_status()["done"], 120, "the layout is in place")
 
         operator.go("Applications", "Install an application", "Your own Compose file")
         operator.review(wiki(1), Name="wiki", **{"Listen at": address, "Disk limit": "64"})
