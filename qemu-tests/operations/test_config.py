@@ -132,10 +132,11 @@ def test_refused_change_changes_nothing(home, file):
 
 def test_ssh_keys_roll_back_unless_they_are_confirmed(home, keys, file):
     text, replace = file.read_text(), f"config set 'ssh.admin={keys.public('unknown')}'"
-    assert "config confirm" in home.ssh(replace, "--confirm-within 5s").stdout
+    assert "config confirm" in home.ssh(replace, "--confirm-within 15s").stdout
     assert home.ssh("config confirm").returncode == 255
     assert "not confirmed yet" in home.trousseau("config", "set", "s3.region=a").stderr
     wait_until(lambda: "it was not confirmed in time" in home.log(), 30, "the rollback")
+    wait_until(lambda: home.ssh("status").returncode == 0, 30, "the old key works again")
     assert "rolled back already" in home.ssh("config confirm").stderr
     assert file.read_text() == text
 
@@ -223,7 +224,8 @@ def test_scheduled_backups_are_enabled_while_the_node_runs(tmp_path):
         console = home.pid("console")
         home.run_json("config", "set", "backup.interval=7d", "backup.keep=2")
         in_six_days_ms = (time.time() + 6 * 86_400) * 1000
-        wait_until(lambda: home.run_json("status")["backup_next_ms"] > in_six_days_ms, 30, "the new interval applies")
+        # There is no next time while a backup runs.
+        wait_until(lambda: (home.run_json("status")["backup_next_ms"] or 0) > in_six_days_ms, 30, "the new interval")
         assert home.pid("console") == console
         assert "not a command" in home.trousseau("backup", "nwo").stderr
         assert "old one" in home.trousseau("config", "set", "backup.passphrase=other", "--dry-run").stdout
