@@ -89,7 +89,7 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
             wait_until(lambda: only_relay(home), TIMEOUT, "the only relay is reported")
             output = home.trousseau("status").stdout
             assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
-            assert "lille" in home.run_json("status")["cluster"]["losses"]["service"]
+            assert "lille" in home.cluster_status()["losses"]["service"]
             assert not [row for row in home.run_json("caps") if row["alarm"]]
 
         # After a restart without options, a node still knows the router's address.
@@ -154,6 +154,31 @@ def test_mapped_port_and_lan_addresses_are_used(internet):
         assert [item["address"] for item in cellar.run_json("members")] == [
             "192.168.1.21:3901", "9.9.0.7:3901", "192.168.1.20:3901",
         ]
+
+
+@pytest.mark.long
+def test_paths_avoid_a_home_that_has_lost_its_port_forwarding(internet, report):
+    """Its router keeps the established connections, so the links still work."""
+    sites = {"lille": NatHome(internet, 7, forwarded=True), "paris": NatHome(internet, 8, forwarded=True)}
+    invite = ["--address", f"{sites['lille'].public}:{MESH_PORT}"]
+    with NatCluster() as cluster:
+        lille, paris = (cluster.join(site, name, invite=invite) for name, site in sites.items())
+        nantes = cluster.join(NatHome(internet, 9), "nantes", invite=invite)
+        wait_for_paths(nantes, lille="direct", paris="direct")
+        wait_for_paths(lille, nantes="reverse", paris="direct")
+        exchange_objects(*cluster)
+
+        sites["lille"].configure(forwarded=False)
+        started = time.monotonic()
+        for home in cluster:
+            home.kill("metadata")
+        exchange_objects(*cluster)
+        report(f"new connections work after {time.monotonic() - started:.0f} s")
+        wait_for_paths(nantes, lille="relayed by paris", paris="direct")
+        wait_for_paths(paris, lille="reverse", nantes="reverse")
+
+        sites["lille"].configure(forwarded=True)
+        wait_for_paths(nantes, lille="direct", paris="direct")
 
 
 @pytest.mark.long

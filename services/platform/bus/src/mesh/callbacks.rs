@@ -4,6 +4,7 @@
 //! So each request follows that link until it expires.
 
 use super::MeshError;
+use super::link::Attempt;
 use super::session::present_ticket;
 use crate::sockets;
 use protocol::bus::REMOTE_TIMEOUT_MS;
@@ -25,7 +26,7 @@ pub(super) struct Callbacks(Vec<Callback>);
 struct Callback {
     member: NodeKey,
     ticket: Ticket,
-    until: Instant,
+    requested: Instant,
     /// The address of the last attempt.
     address: Option<SocketAddr>,
     /// The socket of that attempt, unless it has failed.
@@ -43,7 +44,7 @@ impl Callbacks {
         self.0.push(Callback {
             member,
             ticket,
-            until: now + Duration::from_millis(REMOTE_TIMEOUT_MS),
+            requested: now,
             address: None,
             socket: None,
         });
@@ -56,7 +57,8 @@ impl Callbacks {
         now: Instant,
     ) -> Vec<(Contact, Result<OwnedFd, MeshError>)> {
         let mut ended = Vec::new();
-        self.0.retain(|one| now < one.until);
+        let timeout = Duration::from_millis(REMOTE_TIMEOUT_MS);
+        self.0.retain(|one| now < one.requested + timeout);
         self.0.retain_mut(|one| {
             let Some(address) = address_of(&one.member) else {
                 (one.address, one.socket) = (None, None);
@@ -68,6 +70,17 @@ impl Callbacks {
             !is_done
         });
         ended
+    }
+
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (NodeKey, Attempt)> {
+        let dialled = self.0.iter().filter(|one| one.address.is_some());
+        dialled.map(|one| {
+            let attempt = Attempt {
+                started: one.requested,
+                has_failed: one.socket.is_none(),
+            };
+            (one.member, attempt)
+        })
     }
 
     pub(super) fn poll_set(&self) -> impl Iterator<Item = PollFd<'_>> {

@@ -3,7 +3,6 @@
 
 use super::outgoing::State;
 use super::{Event, Mesh, MeshError};
-use crate::sockets;
 use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, Ticket};
 use protocol::paths::Path;
@@ -54,6 +53,9 @@ impl Mesh {
                 self.log_problem(&format!("callback to {member}"), &why);
             }
         }
+        for (member, attempt) in self.callbacks.attempts() {
+            self.links.observe_attempt(&member, attempt, now);
+        }
     }
 
     /// Runs on the relaying node: expects the requester's connection, and asks `to` to connect too.
@@ -72,11 +74,10 @@ impl Mesh {
             return;
         };
         let address = self.links.direct_address(&relay).filter(|_| is_accepted);
-        call.state = match address.map(sockets::dial) {
-            Some(Ok(socket)) => State::Connecting(socket, Some(ticket)),
-            Some(Err(errno)) => State::Failed(errno.into()),
-            None => State::Failed(MeshError::NoLink),
-        };
+        let connecting = address.map_or(Err(MeshError::NoLink), |to| {
+            State::connect(to, Some(ticket))
+        });
+        call.state = connecting.unwrap_or_else(State::Failed);
     }
 
     /// Takes a connection that has presented a ticket. It is closed unless a session or a crossing

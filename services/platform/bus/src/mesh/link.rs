@@ -18,8 +18,18 @@ const MEASURED_AGE_MIN: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum age at which a link may be used for relaying.
 const RELAY_AGE_MIN: Duration = Duration::from_secs(2);
+/// A TCP connection has stalled after this time plus [`STALL_ROUND_TRIPS`]: two SYNs were lost.
+const STALL_TIME_MIN: Duration = Duration::from_secs(2);
+const STALL_ROUND_TRIPS: u32 = 3;
 /// The maximum number of messages per loop iteration, so that one member cannot block the bus.
 const MESSAGES_PER_ITERATION_MAX: usize = 16;
+
+/// An unfinished or failed TCP connection to the address of a link.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    pub(super) started: Instant,
+    pub(super) has_failed: bool,
+}
 
 /// An open link.
 pub(super) struct Link {
@@ -36,6 +46,8 @@ pub(super) struct Link {
     pub(super) has_sent_view: bool,
     /// Why a message could not be sent. The next [`Link::receive`] returns it.
     failure: Option<MeshError>,
+    /// When a later connection to the same address has failed or stalled.
+    attempt_failed: Option<Instant>,
 }
 
 impl Link {
@@ -51,6 +63,7 @@ impl Link {
             round_trip: Duration::ZERO,
             has_sent_view: false,
             failure: None,
+            attempt_failed: None,
         };
         link.ping(now);
         link
@@ -63,6 +76,23 @@ impl Link {
     /// Whether the round trip should be measured again.
     pub(super) fn needs_measurement(&self, now: Instant) -> bool {
         now < self.opened + MEASURED_AGE_MIN || now >= self.last_ping + MEASUREMENT_INTERVAL
+    }
+
+    /// Pings the link if a later attempt has failed or stalled, to find out whether the peer is up.
+    pub(super) fn observe_attempt(&mut self, attempt: Attempt, now: Instant) {
+        let stalls_at = attempt.started + STALL_TIME_MIN + self.round_trip * STALL_ROUND_TRIPS;
+        let has_failed = attempt.has_failed || now >= stalls_at;
+        if has_failed && self.opened < attempt.started && self.attempt_failed.is_none() {
+            self.attempt_failed = Some(now);
+            self.ping(now);
+        }
+    }
+
+    /// Whether the link works although new connections do not. A router that loses its port
+    /// forwarding keeps the established connections.
+    pub(super) fn is_port_closed(&self) -> bool {
+        self.attempt_failed
+            .is_some_and(|at| self.last_received > at)
     }
 
     /// Sends a ping, unless one is pending.
@@ -113,21 +143,56 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
     use super::*;
     use crate::mesh::Identity;
     use crate::mesh::peer::Peer;
     use std::os::unix::net::UnixStream;
+
+    fn link(host: u8, opened: Instant) -> Link {
+        let identity = Identity::from_seed(&[1; 32]).unwrap();
+        let (socket, _) = UnixStream::pair().unwrap();
+        let session = Session::new(socket.into(), identity.dial(identity.key()).unwrap());
+        Link::new(session, ([9, 9, 0, host], 3901).into(), opened)
+    }
+
+    #[test]
+    fn port_is_closed_if_only_a_later_connection_fails() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for (case, started, has_failed, round_trip, last_received, is_closed) in [
+            ("refused", 9, true, 0, 11, true),
+            ("dropped", 7, false, 0, 11, true),
+            ("in progress", 9, false, 0, 11, false),
+            ("congested line", 7, false, 1, 11, false),
+            ("older than the link", 1, true, 0, 11, false),
+            ("dead peer", 9, true, 0, 10, false),
+        ] {
+            let (mut link, started) = (link(1, at(2)), at(started));
+            link.round_trip = Duration::from_secs(round_trip);
+            link.observe_attempt(
+                Attempt {
+                    started,
+                    has_failed,
+                },
+                at(10),
+            );
+            link.last_received = at(last_received);
+            assert_eq!(link.is_port_closed(), is_closed, "{case}");
+
+            let mut peer = Peer::default();
+            peer.add_outgoing(link);
+            assert!(!peer.abandon_closed_port(|| false), "{case}: the only path");
+            assert_eq!(peer.abandon_closed_port(|| true), is_closed, "{case}");
+            assert_eq!(peer.direct().is_none(), is_closed, "{case}");
+        }
+    }
 
     #[test]
     fn new_address_closes_only_silent_links() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let identity = Identity::from_seed(&[1; 32]).unwrap();
-        let link = |host: u8, opened| {
-            let (socket, _) = UnixStream::pair().unwrap();
-            let session = Session::new(socket.into(), identity.dial(identity.key()).unwrap());
-            Link::new(session, ([9, 9, 0, host], 3901).into(), opened)
-        };
         for (last_received, round_trip_ms, is_kept) in [(4, 0, false), (6, 0, true), (4, 400, true)]
         {
             let (mut peer, mut old) = (Peer::default(), link(1, start));

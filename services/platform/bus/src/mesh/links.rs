@@ -5,7 +5,7 @@
 //! direct connection works, and an incoming link proves that the member can connect back.
 
 use super::address_change::{SeenAddresses, TestedLinks};
-use super::link::{Link, PING_INTERVAL};
+use super::link::{Attempt, Link, PING_INTERVAL};
 use super::peer::Peer;
 use super::session::Session;
 use super::topology::Topology;
@@ -136,6 +136,11 @@ impl Links {
         peer.is_some_and(|peer| peer.links().next().is_some())
     }
 
+    /// Whether both this node and `to` can connect to `relay`.
+    pub(super) fn can_relay(&self, relay: &NodeKey, to: &NodeKey) -> bool {
+        self.direct_address(relay).is_some() && self.topology.relays_for(relay, to)
+    }
+
     /// The last working address of a member that has no path. The roster may have only its LAN
     /// address.
     pub(crate) fn last_reached(&self, key: &NodeKey) -> Option<SocketAddr> {
@@ -180,6 +185,8 @@ impl Links {
             let (messages, has_failed) = peer.receive(now);
             received.extend(messages.into_iter().map(|message| (*key, message)));
             has_any_failed |= has_failed;
+            let has_relay = || self.topology.relayed_route(key).is_some();
+            self.is_outdated |= peer.abandon_closed_port(has_relay);
         }
         if has_any_failed {
             self.is_outdated = true;
@@ -215,6 +222,13 @@ impl Links {
             for peer in self.peers.values_mut() {
                 peer.test_links(address.ip(), now);
             }
+        }
+    }
+
+    /// See [`Peer::observe_attempt`].
+    pub(super) fn observe_attempt(&mut self, key: &NodeKey, attempt: Attempt, now: Instant) {
+        if let Some(peer) = self.peers.get_mut(key) {
+            peer.observe_attempt(attempt, now);
         }
     }
 

@@ -33,6 +33,7 @@ pub(crate) use outgoing::{Dial, Purpose};
 use callbacks::Callbacks;
 use crossings::Crossings;
 use incoming::{AcceptedConnection, IncomingSessions};
+use link::Attempt;
 use links::Links;
 use outgoing::{Outgoing, State};
 use protocol::bus::{BusError, REASON_BYTES_MAX};
@@ -371,10 +372,21 @@ impl Mesh {
     /// Makes progress on one session, and keeps it unless it has ended.
     fn advance_outgoing(&mut self, mut call: Outgoing, now: Instant) -> Option<Event> {
         let member = self.roster().and_then(|all| all.member(&call.dial.key));
+        let connecting = call.connecting_to();
         let answer = match member.is_some() || call.dial.purpose == Purpose::Join {
             true => call.advance(&self.identity, now),
             false => Ok(Some(Err(BusError::NoSuchNode))),
         };
+        let has_failed = matches!(answer, Err(MeshError::Socket(_)));
+        if let Some((key, started)) = connecting
+            && (has_failed || call.connecting_to().is_some())
+        {
+            let attempt = Attempt {
+                started,
+                has_failed,
+            };
+            self.links.observe_attempt(&key, attempt, now);
+        }
         let Some(answer) = answer.transpose() else {
             self.calls.push(call);
             return None;

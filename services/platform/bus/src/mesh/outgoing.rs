@@ -67,8 +67,8 @@ pub(super) enum State {
     AwaitingCallback(Ticket),
     /// The relay was asked to expect this ticket.
     AwaitingRelay(Ticket),
-    /// The TCP connection is in progress. It has a ticket if it goes to a relay.
-    Connecting(OwnedFd, Option<Ticket>),
+    /// The TCP connection is in progress since this time. It has a ticket if it goes to a relay.
+    Connecting(OwnedFd, Option<Ticket>, Instant),
     /// The TCP connection is ready for the handshake.
     Connected(OwnedFd),
     /// The request is sent when the handshake is complete. Then the session waits for the response.
@@ -77,13 +77,17 @@ pub(super) enum State {
 }
 
 impl State {
+    pub(super) fn connect(to: SocketAddr, ticket: Option<Ticket>) -> Result<Self, MeshError> {
+        Ok(Self::Connecting(sockets::dial(to)?, ticket, Instant::now()))
+    }
+
     /// Takes the first step on `path` to the node `to`.
     pub(super) fn begin(path: Path, to: NodeKey, links: &mut Links) -> Result<Self, MeshError> {
         let (peer, request, state) = match path {
             Path::Direct(address) if links.is_ambiguous(&to, &address) => {
                 return Err(MeshError::OwnAddress);
             }
-            Path::Direct(address) => return Ok(Self::Connecting(sockets::dial(address)?, None)),
+            Path::Direct(address) => return Self::connect(address, None),
             Path::Reverse => {
                 let ticket = runtime::random();
                 let request = LinkMessage::CallBack(ticket);
@@ -101,14 +105,30 @@ impl State {
 }
 
 impl Outgoing {
-    /// Starts again on another path, if the session is for a service and has no connection yet.
+    fn is_for_service(&self) -> bool {
+        matches!(self.dial.purpose, Purpose::Service { .. })
+    }
+
+    /// The member to which a TCP connection for a service is in progress, and since when.
+    pub(super) fn connecting_to(&self) -> Option<(NodeKey, Instant)> {
+        match (&self.state, self.path) {
+            _ if !self.is_for_service() => None,
+            (State::Connecting(.., since), Path::Relayed(relay)) => Some((relay, *since)),
+            (State::Connecting(.., since), _) => Some((self.dial.key, *since)),
+            _ => None,
+        }
+    }
+
+    /// Starts a service's session again on another path, if it has no connection yet, or waits at
+    /// a relay that the other node can no longer reach.
     pub(super) fn reroute(&mut self, links: &mut Links) {
-        let is_for_service = matches!(self.dial.purpose, Purpose::Service { .. });
         let is_connected = matches!(self.state, State::Connected(_) | State::Handshake(_));
-        let best = links.path(&self.dial.key);
-        let path = match (self.path, best) {
-            _ if !is_for_service || is_connected => return,
-            (Path::Relayed(relay), Some(Path::Relayed(_))) if links.has_link(&relay) => return,
+        let to = &self.dial.key;
+        let path = match (self.path, links.path(to)) {
+            _ if !self.is_for_service() => return,
+            (Path::Relayed(relay), Some(best)) if !links.can_relay(&relay, to) => best,
+            _ if is_connected => return,
+            (Path::Relayed(_), Some(Path::Relayed(_))) => return,
             (current, Some(best)) if current != best => best,
             (Path::Reverse | Path::Relayed(_), None) => {
                 let Some(address) = self.address else {
@@ -144,7 +164,7 @@ impl Outgoing {
     ) -> Result<Option<Result<(), BusError>>, MeshError> {
         self.state = match std::mem::replace(&mut self.state, State::Failed(MeshError::Closed)) {
             State::Failed(error) => return Err(error),
-            State::Connecting(socket, ticket) if sockets::is_connected(socket.as_fd())? => {
+            State::Connecting(socket, ticket, _) if sockets::is_connected(socket.as_fd())? => {
                 if let Some(ticket) = ticket {
                     present_ticket(socket.as_fd(), ticket)?;
                 }
@@ -171,7 +191,7 @@ impl Outgoing {
 
     pub(super) fn poll_fd(&self) -> Option<PollFd<'_>> {
         match &self.state {
-            State::Connecting(socket, _) | State::Connected(socket) => {
+            State::Connecting(socket, ..) | State::Connected(socket) => {
                 Some(PollFd::new(socket, PollFlags::OUT))
             }
             State::Handshake(session) => Some(PollFd::from_borrowed_fd(

@@ -3,7 +3,7 @@
 
 use super::address_change::{LinkTest, SeenAddresses, TestedLinks};
 use super::candidates::{Candidates, rank};
-use super::link::Link;
+use super::link::{Attempt, Link};
 use protocol::addresses::is_public_address;
 use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, Neighbour, View};
@@ -171,6 +171,30 @@ impl Peer {
             self.retry_soon();
         }
         has_failed
+    }
+
+    /// Reports an attempt to connect to the address of the best outgoing link.
+    pub(super) fn observe_attempt(&mut self, attempt: Attempt, now: Instant) {
+        let best = self.direct().map(|link| link.remote);
+        if let Some(link) = self
+            .outgoing
+            .iter_mut()
+            .find(|one| Some(one.remote) == best)
+        {
+            link.observe_attempt(attempt, now);
+        }
+    }
+
+    /// Closes a link that no longer proves a direct path, and returns whether there was one. The
+    /// last link is kept unless there is a relay, because it still carries gossip.
+    pub(super) fn abandon_closed_port(&mut self, has_relay: impl FnOnce() -> bool) -> bool {
+        let closed = self.outgoing.iter().position(Link::is_port_closed);
+        let Some(index) = closed.filter(|_| self.links().count() > 1 || has_relay()) else {
+            return false;
+        };
+        self.outgoing.remove(index);
+        self.retry_soon();
+        true
     }
 
     /// Keeps the link unless there is a link to a better address in the same family.

@@ -20,7 +20,7 @@ impl Topology {
 
     /// Whether `relay` can relay for `node`. New links do not count: while a node starts, its
     /// direct links may come up a few milliseconds later.
-    fn relays_for(&self, relay: &NodeKey, node: &NodeKey) -> bool {
+    pub(super) fn relays_for(&self, relay: &NodeKey, node: &NodeKey) -> bool {
         let edge = self.edge(relay, node);
         edge.is_some_and(|edge| edge.connects_in && edge.is_settled)
     }
@@ -33,6 +33,10 @@ impl Topology {
                 round_trip_us: edge.round_trip_us,
             });
         }
+        self.relayed_route(to)
+    }
+
+    pub(super) fn relayed_route(&self, to: &NodeKey) -> Option<Route> {
         let neighbours = self.views.get(&self.own)?.neighbours.iter();
         let relayed = neighbours.filter_map(|(relay, first)| {
             let second = self.edge(relay, to)?;
