@@ -103,6 +103,21 @@ def test_server_connects_only_to_its_named_destinations(node, tmp_path):
             socket.create_connection(listener.getsockname()).sendall(b"\n")
 
 
+def test_withdrawal_holds_although_the_server_is_stalled(node, tmp_path):
+    port = free_port()
+    install(node, "stalled", image(tmp_path / "image.tar", HTTPD, {"srv/page": b"1"}), "--listen", f"127.0.0.1:{port}")
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as client:
+        client.connect()
+        # Connections are accepted in order, so the first one is established after this.
+        assert get(f"127.0.0.1:{port}", "page") == "1"
+        with node.paused("stalled"):
+            node.run_json("withdraw", "stalled", "--listen")
+            client.request("GET", "/page")
+        with pytest.raises(ConnectionError):
+            client.getresponse()
+    node.run_json("uninstall", "stalled")
+
+
 def test_changes_affect_only_the_guest_concerned(node, tmp_path):
     def processes():
         return permanent_pids(node.services().values())

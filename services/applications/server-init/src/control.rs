@@ -5,6 +5,7 @@
 use crate::POLL_INTERVAL;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,6 +14,7 @@ use std::os::fd::OwnedFd;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
 
 /// The control file directory, relative to the server's root filesystem.
 pub const CONTROL_DIR: &str = ".orders";
@@ -102,11 +104,13 @@ impl LiveRights {
                     sender.send_replace(now);
                 }
                 // Polls if the host has no watch left, or if the read must be repeated.
-                if let Some(changes) = watched.filter(|_| is_readable) {
-                    changes.wait().await;
-                }
-                // Also lets the writer set the permissions of a new directory.
-                tokio::time::sleep(POLL_INTERVAL).await;
+                let Some(changes) = watched.filter(|_| is_readable) else {
+                    sleep(POLL_INTERVAL).await;
+                    continue;
+                };
+                changes.wait().await;
+                // The delay lets the writer set the permissions of a new directory.
+                let _ = timeout(POLL_INTERVAL, apply_withdrawals(&sender, changes)).await;
             }
         });
         live
@@ -148,6 +152,25 @@ impl LiveRights {
     }
 }
 
+/// Applies withdrawals without a delay, until it is cancelled. The command does not wait for a
+/// stalled init, which must then see the change before it serves the connections that came later.
+async fn apply_withdrawals(rights: &watch::Sender<Rights>, changes: &Changes) {
+    loop {
+        if let Some(kept) = read_json::<BTreeSet<Right>>(RIGHTS_FILE) {
+            rights.send_modify(|rights| {
+                if let Rights::Listed(listed) = rights {
+                    listed.retain(|right| kept.contains(right));
+                }
+            });
+        }
+        changes.wait().await;
+    }
+}
+
+fn read_json<T: DeserializeOwned>(path: &str) -> Option<T> {
+    serde_json::from_slice(&fs::read(path).ok()?).ok()
+}
+
 /// Reports changes of the control files (inotify(7)).
 struct Changes(AsyncFd<OwnedFd>);
 
@@ -180,7 +203,7 @@ impl Changes {
 
 /// Applies each change of [`STOPPED_FILE`], even if the command that made it was interrupted.
 pub(crate) async fn follow_stopped(workload: std::rc::Rc<containers::Supervisor>) {
-    let read = || serde_json::from_slice::<BTreeSet<String>>(&fs::read(STOPPED_FILE).ok()?).ok();
+    let read = || read_json::<BTreeSet<String>>(STOPPED_FILE);
     let mut last = read().unwrap_or_default();
     loop {
         MAY_HAVE_CHANGED.notified().await;

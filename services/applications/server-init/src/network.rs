@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::OwnedFd;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -323,7 +324,9 @@ impl Network {
             let slot = self.take_slot().await;
             let (network, target) = (self.clone(), target.clone());
             tasks.spawn_local(async move {
-                if let Err(why) = network.serve_client(stream, &target, has_tls).await {
+                // After a withdrawal, this task may run before the listener's task closes it.
+                let serve = pin!(network.serve_client(stream, &target, has_tls));
+                if let Some(Err(why)) = network.rights.while_allowed(&Right::Listen, serve).await {
                     runtime::warn!("connection failed: {why}");
                 }
                 drop(slot);
