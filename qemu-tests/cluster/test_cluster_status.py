@@ -66,6 +66,13 @@ def states(cluster):
     return {node["node"]: node["state"] for node in cluster["nodes"]}
 
 
+@pytest.mark.long
+def test_node_whose_membership_hangs_is_not_taken_for_standalone():
+    with Cluster.of(2) as cluster, cluster[1].paused("membership"):
+        status = cluster[1].run_json("status")
+    assert "membership of this node does not answer" in status["cluster"]["unknown"] and status["incomplete"]
+
+
 def test_status_shows_the_effect_of_a_lost_node():
     with Cluster.of(3) as cluster:
         for number in range(6):

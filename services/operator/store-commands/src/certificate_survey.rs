@@ -9,8 +9,8 @@ use crate::certificate_status::{
 use crate::certificates::{Certificate, host_of, read};
 use crate::status::Freshness;
 use crate::{QUERY_TIMEOUT, vault};
-use console::ReadOnlyConsole;
 use console::report::CommandError;
+use console::{ReadOnlyConsole, optional_with_timeout};
 use futures_util::future::join_all;
 use protocol::metadata::VaultSecret;
 use runtime::unix_ms;
@@ -18,7 +18,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use stored_certificates::{PREFIX, Source, entry_names};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// Up to this many certificates, `status` runs a full survey.
 const INLINE_SURVEY_MAX: usize = 1_000;
@@ -90,11 +90,11 @@ impl Survey {
 /// empty until a survey is complete.
 pub(crate) async fn summary(console: &ReadOnlyConsole, freshness: Freshness) -> Summary {
     if is_small(freshness) {
-        let _ = timeout(QUERY_TIMEOUT, survey(console)).await;
+        optional_with_timeout(QUERY_TIMEOUT, survey(console)).await;
     } else {
         let names = LAST.with_borrow(|last| last.reported(unix_ms()));
         let reads = names.into_iter().map(|name| reread(console, name));
-        let _ = timeout(QUERY_TIMEOUT, join_all(reads)).await;
+        optional_with_timeout(QUERY_TIMEOUT, async { Ok(join_all(reads).await) }).await;
     }
     LAST.with_borrow(|last| {
         let watched = last.watched.values().filter(|one| !last.is_superseded(one));

@@ -24,7 +24,11 @@ pub(crate) async fn findings(console: &ReadOnlyConsole, freshness: Freshness) ->
     let mut survey = SURVEY.lock().await;
     match freshness {
         Freshness::Current => survey.findings(read_page, check).await,
-        Freshness::Periodic => survey.periodic_findings(read_page, read_one, check).await,
+        Freshness::Periodic => {
+            // A scan that takes many rounds must not keep all other alerts open.
+            let scan = survey.periodic_findings(read_page, read_one, check);
+            console::track_timeouts(scan).await.0
+        }
     }
 }
 

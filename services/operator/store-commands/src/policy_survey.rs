@@ -2,11 +2,11 @@
 //! a command that runs out of time leaves the rest to the next one.
 
 use crate::safety::Finding;
+use console::optional_with_timeout;
 use console::report::CommandError;
 use protocol::metadata::PolicyHolder;
 use protocol::metadata::reply::Policies;
 use std::time::{Duration, Instant};
-use tokio::time::timeout;
 
 /// The scan's time budget per command.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ impl Survey {
         check: impl AsyncFn(&PolicyHolder, &str) -> Result<Option<Finding>, CommandError>,
     ) -> Vec<Finding> {
         // After an error or a timeout, the earlier findings stay.
-        let _ = timeout(SCAN_TIMEOUT, self.update(read_page, check)).await;
+        optional_with_timeout(SCAN_TIMEOUT, self.update(read_page, check)).await;
         self.last_findings()
     }
 
@@ -65,7 +65,7 @@ impl Survey {
             }
             self.update(read_page, check).await
         };
-        let _ = timeout(SCAN_TIMEOUT, update).await;
+        optional_with_timeout(SCAN_TIMEOUT, update).await;
         self.last_findings()
     }
 
@@ -249,6 +249,17 @@ mod tests {
                 let found = survey.findings(&read_page, &check).await.len();
                 assert_eq!((found, survey.is_partial(), reads.get()), expected);
             }
+        });
+    }
+
+    #[test]
+    fn slow_scan_makes_the_report_incomplete() {
+        console::testing::run(async {
+            let mut survey = Survey::default();
+            let read_page = async |_| std::future::pending().await;
+            let scan = survey.findings(read_page, async |_: &PolicyHolder, _: &str| Ok(None));
+            let (_, is_incomplete) = console::track_timeouts(scan).await;
+            assert!(is_incomplete);
         });
     }
 }

@@ -70,7 +70,7 @@ pub(crate) enum Freshness {
 
 /// This node's membership status, with what is known about its cluster.
 pub(crate) enum Membership {
-    /// The node is standalone, or the membership service does not respond.
+    /// The node is standalone, or neither membership nor metadata responds.
     Alone {
         disk: disk::Disk,
         /// If metadata does not respond, the following fields are empty.
@@ -95,9 +95,16 @@ impl Membership {
         let [own, _, ..] = node.members.as_slice() else {
             // Query metadata before the disk, because that query clears the damage records of
             // deleted objects.
-            let safety = read_safety(console)
-                .await
-                .map(|one| (one.backlog, one.damage, !one.in_volume_reserve.is_empty()));
+            let safety = read_safety(console).await;
+            let has_peers = safety.as_ref().is_ok_and(|one| one.health.nodes.len() > 1);
+            if has_peers && node.members.is_empty() {
+                return Self::Unknown(message!(
+                    "membership-silent",
+                    "membership of this node does not answer; see `trousseau logs membership`"
+                ));
+            }
+            let safety =
+                safety.map(|one| (one.backlog, one.damage, !one.in_volume_reserve.is_empty()));
             let is_metadata_silent = safety.is_err();
             let (backlog, damage, is_in_volume_reserve) = safety.unwrap_or_default();
             let disk = disk::read(console).await;
@@ -231,8 +238,10 @@ pub(crate) async fn collect_with_logins(
     freshness: Freshness,
 ) -> Result<Collected, CommandError> {
     let logins = Box::pin(crate::closed_logins::findings(console, freshness));
-    let (collected, logins) = tokio::join!(collect(console, freshness), logins);
+    let (collected, (logins, has_timed_out)) =
+        tokio::join!(collect(console, freshness), console::track_timeouts(logins));
     let mut collected = collected?;
+    collected.is_incomplete |= has_timed_out;
     collected.assessment.findings.extend(logins);
     Ok(collected)
 }

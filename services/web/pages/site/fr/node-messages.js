@@ -280,6 +280,7 @@ export default {
   "loss-unknown": "On ne sait pas encore si une perte de plus ferait perdre des {noun} : voir ci-dessous.",
   "lower-capacity": "{add} Ou donnez moins de blocs à {name} : `trousseau layout assign {name} --capacity SIZE`, `trousseau layout apply`.",
   "many-unreadable-objects": "Ces objets sont illisibles : {objects}, et au moins {more} autres.",
+  "membership-silent": "le service membership de ce nœud ne répond pas ; consultez `trousseau logs membership`",
   "metadata-behind": "{name} doit encore appliquer {changes} modifications des métadonnées.",
   "metadata-full": "il n’y a plus de place pour les métadonnées",
   "metadata-lag-old-leader": "Les dernières modifications des métadonnées ne sont peut-être que dans une zone : un nœud d’une version antérieure dirige leur shard et ne le signale pas.",
