@@ -26,7 +26,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 /// All nodes as this node sees them, this node first. Needs no quorum.
-pub(crate) async fn known_members(console: &ReadOnlyConsole) -> Result<Vec<Member>, CommandError> {
+pub async fn known_members(console: &ReadOnlyConsole) -> Result<Vec<Member>, CommandError> {
     let call = MembershipCall::Members;
     match response("membership", console.membership.repeat(&call).await)? {
         MembershipAnswer::Members(members) => Ok(members),

@@ -119,7 +119,7 @@ async fn managed_site(
 async fn check_available(console: &Console, domain: &str) -> Result<(), CommandError> {
     // Metadata would refuse only the last step, after the owner has created the DNS records.
     if validate_bucket_name(domain).is_err()
-        && let Some(old) = site_owners::member_before_0_4(console).await
+        && let Some(old) = site_owners::member_before_0_4(console).await?
     {
         return fail(format!(
             "node {old} serves only domains that are valid bucket names, with at most 63 characters. Its operator must upgrade it to release 0.4 first"

@@ -43,7 +43,8 @@ pub(crate) async fn is_appliance(console: &Console) -> bool {
 
 /// The node's directory on the drive `name`, if there is exactly one.
 pub(crate) async fn only_path_on(console: &Console, name: &str) -> Option<String> {
-    match add::find(&last(console).await?, name)?.paths.as_slice() {
+    let drives = call(console, DriveCall::List).await.ok()?;
+    match add::find(&drives, name)?.paths.as_slice() {
         [path] => Some(path.clone()),
         _ => None,
     }

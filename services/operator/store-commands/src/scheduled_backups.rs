@@ -292,9 +292,9 @@ async fn forget(console: &Console) -> Result<(), CommandError> {
 
 /// This node, and the other members.
 async fn members(console: &ReadOnlyConsole) -> Result<(Member, Vec<Member>), CommandError> {
-    let mut members = console::status::members(console).await.into_iter();
+    let mut members = console::cluster::known_members(console).await?.into_iter();
     let own = members.next();
-    let own = own.ok_or_else(|| CommandError::Failed("membership does not respond".into()))?;
+    let own = own.ok_or(CommandError::Mismatch("membership"))?;
     let others = members.filter(|member| member.state != MemberState::Left);
     Ok((own, others.collect()))
 }

@@ -6,6 +6,7 @@ pub(crate) mod hidden;
 
 use crate::access_keys::authorize;
 use crate::{buckets, reserved_names};
+use console::cluster::known_members;
 use console::report::{Answer, CommandError, Report, insert};
 use console::{Console, ReadOnlyConsole};
 use protocol::bucket_settings::{SettingKind, SettingKinds};
@@ -28,7 +29,7 @@ pub(crate) struct CheckOptions {
 /// `check-site`: fails unless the application may have the site. During its trial, this node lists
 /// the name before the check, so no bucket can take it afterwards.
 pub(crate) async fn check(console: &Console, options: CheckOptions) -> Answer {
-    if let Some(own) = console::status::members(console).await.first() {
+    if let Some(own) = known_members(console).await?.first() {
         reserved_names::try_publish(console, &own.key.to_string()).await;
     }
     // A local application can be installed without a majority.
@@ -80,7 +81,7 @@ async fn obstacle(
             "the bucket {name} is a web site; choose another name, or run `trousseau bucket website {name} --none`"
         ))
     } else if options.replicated && kinds.has(SettingKind::SitePassword) {
-        member_before_0_4(console).await.map(|old| {
+        member_before_0_4(console).await?.map(|old| {
             format!(
                 "{old} may serve it without its password; start that node with release 0.4 first"
             )
@@ -91,12 +92,12 @@ async fn obstacle(
 }
 
 /// The name of a member that is known to run a release before 0.4.
-pub(crate) async fn member_before_0_4(console: &Console) -> Option<String> {
-    let mut members = console::status::members(console).await.into_iter();
+pub(crate) async fn member_before_0_4(console: &Console) -> Result<Option<String>, CommandError> {
+    let mut members = known_members(console).await?.into_iter();
     let old = members.find(|one| {
         one.state != MemberState::Left && release::of_version(&one.version) < release::V0_4
     });
-    old.map(|old| old.name)
+    Ok(old.map(|old| old.name))
 }
 
 /// Whether a bucket has functions, pages or redirects. `site password --create` makes a site that

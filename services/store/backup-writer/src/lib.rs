@@ -121,7 +121,7 @@ impl Serve<BackupWriter> for Writer {
         _: Vec<OwnedFd>,
     ) -> (Result<BackupAnswer, String>, Vec<OwnedFd>) {
         let Some(job) = self.job.take() else {
-            // This process is about to exit. The client repeats its call to the next one.
+            // This process is about to exit, which fails the call.
             return std::future::pending().await;
         };
         let answer = match job.run(&self.bus, call).await {

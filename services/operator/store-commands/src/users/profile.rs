@@ -87,7 +87,7 @@ impl Options {
 }
 
 pub(super) async fn require_release(console: &Console) -> Result<(), CommandError> {
-    match crate::site_owners::member_before_0_4(console).await {
+    match crate::site_owners::member_before_0_4(console).await? {
         Some(node) => Err(CommandError::Coded(message!(
             "needs-upgrade",
             "nodes before release 0.4 do not support this: upgrade {node} first",
