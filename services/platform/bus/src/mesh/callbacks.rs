@@ -26,9 +26,9 @@ pub(super) struct Callbacks(Vec<Callback>);
 struct Callback {
     member: NodeKey,
     ticket: Ticket,
-    requested: Instant,
-    /// The address of the last attempt.
-    address: Option<SocketAddr>,
+    until: Instant,
+    /// The address and the start of the last attempt.
+    dialled: Option<(SocketAddr, Instant)>,
     /// The socket of that attempt, unless it has failed.
     socket: Option<OwnedFd>,
 }
@@ -44,8 +44,8 @@ impl Callbacks {
         self.0.push(Callback {
             member,
             ticket,
-            requested: now,
-            address: None,
+            until: now + Duration::from_millis(REMOTE_TIMEOUT_MS),
+            dialled: None,
             socket: None,
         });
     }
@@ -57,14 +57,13 @@ impl Callbacks {
         now: Instant,
     ) -> Vec<(Contact, Result<OwnedFd, MeshError>)> {
         let mut ended = Vec::new();
-        let timeout = Duration::from_millis(REMOTE_TIMEOUT_MS);
-        self.0.retain(|one| now < one.requested + timeout);
+        self.0.retain(|one| now < one.until);
         self.0.retain_mut(|one| {
             let Some(address) = address_of(&one.member) else {
-                (one.address, one.socket) = (None, None);
+                (one.dialled, one.socket) = (None, None);
                 return true;
             };
-            let result = one.connect(address).transpose();
+            let result = one.connect(address, now).transpose();
             let is_done = matches!(result, Some(Ok(_)));
             ended.extend(result.map(|result| ((one.member, address), result)));
             !is_done
@@ -72,14 +71,15 @@ impl Callbacks {
         ended
     }
 
-    pub(super) fn attempts(&self) -> impl Iterator<Item = (NodeKey, Attempt)> {
-        let dialled = self.0.iter().filter(|one| one.address.is_some());
-        dialled.map(|one| {
-            let attempt = Attempt {
-                started: one.requested,
-                has_failed: one.socket.is_none(),
+    /// The attempts that have not succeeded.
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (Contact, Attempt)> {
+        self.0.iter().filter_map(|one| {
+            let (address, started) = one.dialled?;
+            let attempt = match one.socket {
+                Some(_) => Attempt::Pending { started },
+                None => Attempt::Failed { started },
             };
-            (one.member, attempt)
+            Some(((one.member, address), attempt))
         })
     }
 
@@ -91,9 +91,12 @@ impl Callbacks {
 
 impl Callback {
     /// Makes progress. Returns the connection when the ticket has been sent.
-    fn connect(&mut self, address: SocketAddr) -> Result<Option<OwnedFd>, MeshError> {
+    fn connect(&mut self, address: SocketAddr, now: Instant) -> Result<Option<OwnedFd>, MeshError> {
         let socket = match self.socket.take() {
-            _ if self.address.replace(address) != Some(address) => sockets::dial(address)?,
+            _ if self.dialled.is_none_or(|(last, _)| last != address) => {
+                self.dialled = Some((address, now));
+                sockets::dial(address)?
+            }
             Some(socket) => socket,
             None => return Ok(None),
         };

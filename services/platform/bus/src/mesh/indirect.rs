@@ -1,6 +1,7 @@
 //! The steps of reverse and relayed connections: the requests on links, and the connections that
 //! arrive with a ticket.
 
+use super::link::Attempt;
 use super::outgoing::State;
 use super::{Event, Mesh, MeshError};
 use protocol::cluster::NodeKey;
@@ -46,6 +47,10 @@ impl Mesh {
         // Only an address that this node has verified is used, never one from the request.
         let address_of = |member: &NodeKey| self.links.direct_address(member);
         for ((member, address), connected) in self.callbacks.advance(address_of, now) {
+            if connected.is_ok() {
+                self.links
+                    .observe_attempt((member, address), Attempt::Connected, now);
+            }
             let (incoming, identity) = (&mut self.incoming, &self.identity);
             let add = |socket| incoming.add_callback(socket, address.ip(), identity, now);
             if let Err(error) = connected.and_then(add) {
@@ -53,8 +58,8 @@ impl Mesh {
                 self.log_problem(&format!("callback to {member}"), &why);
             }
         }
-        for (member, attempt) in self.callbacks.attempts() {
-            self.links.observe_attempt(&member, attempt, now);
+        for (contact, attempt) in self.callbacks.attempts() {
+            self.links.observe_attempt(contact, attempt, now);
         }
     }
 
@@ -75,7 +80,7 @@ impl Mesh {
         };
         let address = self.links.direct_address(&relay).filter(|_| is_accepted);
         let connecting = address.map_or(Err(MeshError::NoLink), |to| {
-            State::connect(to, Some(ticket))
+            State::connect((relay, to), Some(ticket))
         });
         call.state = connecting.unwrap_or_else(State::Failed);
     }

@@ -18,17 +18,18 @@ const MEASURED_AGE_MIN: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum age at which a link may be used for relaying.
 const RELAY_AGE_MIN: Duration = Duration::from_secs(2);
-/// A TCP connection has stalled after this time plus [`STALL_ROUND_TRIPS`]: two SYNs were lost.
-const STALL_TIME_MIN: Duration = Duration::from_secs(2);
+/// A TCP connection has stalled after this time plus [`STALL_ROUND_TRIPS`]: three SYNs were lost.
+const STALL_TIME_MIN: Duration = Duration::from_secs(4);
 const STALL_ROUND_TRIPS: u32 = 3;
 /// The maximum number of messages per loop iteration, so that one member cannot block the bus.
 const MESSAGES_PER_ITERATION_MAX: usize = 16;
 
-/// An unfinished or failed TCP connection to the address of a link.
+/// The state of a new TCP connection to the address of a link.
 #[derive(Clone, Copy)]
-pub(super) struct Attempt {
-    pub(super) started: Instant,
-    pub(super) has_failed: bool,
+pub(super) enum Attempt {
+    Pending { started: Instant },
+    Failed { started: Instant },
+    Connected,
 }
 
 /// An open link.
@@ -46,7 +47,8 @@ pub(super) struct Link {
     pub(super) has_sent_view: bool,
     /// Why a message could not be sent. The next [`Link::receive`] returns it.
     failure: Option<MeshError>,
-    /// When a later connection to the same address has failed or stalled.
+    /// When a later connection to the same address has failed or stalled, unless one has succeeded
+    /// since.
     attempt_failed: Option<Instant>,
 }
 
@@ -80,9 +82,16 @@ impl Link {
 
     /// Pings the link if a later attempt has failed or stalled, to find out whether the peer is up.
     pub(super) fn observe_attempt(&mut self, attempt: Attempt, now: Instant) {
-        let stalls_at = attempt.started + STALL_TIME_MIN + self.round_trip * STALL_ROUND_TRIPS;
-        let has_failed = attempt.has_failed || now >= stalls_at;
-        if has_failed && self.opened < attempt.started && self.attempt_failed.is_none() {
+        let stall_time = STALL_TIME_MIN + self.round_trip * STALL_ROUND_TRIPS;
+        let started = match attempt {
+            Attempt::Connected => {
+                self.attempt_failed = None;
+                return;
+            }
+            Attempt::Pending { started } if now < started + stall_time => return,
+            Attempt::Pending { started } | Attempt::Failed { started } => started,
+        };
+        if self.opened < started && self.attempt_failed.is_none() {
             self.attempt_failed = Some(now);
             self.ping(now);
         }
@@ -160,30 +169,29 @@ mod tests {
     fn port_is_closed_if_only_a_later_connection_fails() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        for (case, started, has_failed, round_trip, last_received, is_closed) in [
-            ("refused", 9, true, 0, 11, true),
-            ("dropped", 7, false, 0, 11, true),
-            ("in progress", 9, false, 0, 11, false),
-            ("congested line", 7, false, 1, 11, false),
-            ("older than the link", 1, true, 0, 11, false),
-            ("dead peer", 9, true, 0, 10, false),
+        let failed = |time| Attempt::Failed { started: at(time) };
+        let pending = |time| Attempt::Pending { started: at(time) };
+        let recovered = vec![pending(5), Attempt::Connected];
+        for (case, host, attempts, round_trip, last_received, is_closed) in [
+            ("refused", 1, vec![failed(9)], 0, 11, true),
+            ("dropped", 1, vec![pending(5)], 0, 11, true),
+            ("in progress", 1, vec![pending(7)], 0, 11, false),
+            ("congested line", 1, vec![pending(5)], 1, 11, false),
+            ("late success", 1, recovered, 0, 11, false),
+            ("other address", 2, vec![failed(9)], 0, 11, false),
+            ("older than the link", 1, vec![failed(1)], 0, 11, false),
+            ("dead peer", 1, vec![failed(9)], 0, 10, false),
         ] {
-            let (mut link, started) = (link(1, at(2)), at(started));
+            let (mut peer, mut link) = (Peer::default(), link(1, at(2)));
             link.round_trip = Duration::from_secs(round_trip);
-            link.observe_attempt(
-                Attempt {
-                    started,
-                    has_failed,
-                },
-                at(10),
-            );
             link.last_received = at(last_received);
-            assert_eq!(link.is_port_closed(), is_closed, "{case}");
-
-            let mut peer = Peer::default();
             peer.add_outgoing(link);
-            assert!(!peer.abandon_closed_port(|| false), "{case}: the only path");
-            assert_eq!(peer.abandon_closed_port(|| true), is_closed, "{case}");
+            for attempt in attempts {
+                peer.observe_attempt(([9, 9, 0, host], 3901).into(), attempt, at(10));
+            }
+            assert_eq!(peer.abandon_closed_port(|| false), None, "the only path");
+            let closed = peer.abandon_closed_port(|| true);
+            assert_eq!(closed.is_some(), is_closed, "{case}");
             assert_eq!(peer.direct().is_none(), is_closed, "{case}");
         }
     }

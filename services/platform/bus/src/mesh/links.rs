@@ -186,7 +186,10 @@ impl Links {
             received.extend(messages.into_iter().map(|message| (*key, message)));
             has_any_failed |= has_failed;
             let has_relay = || self.topology.relayed_route(key).is_some();
-            self.is_outdated |= peer.abandon_closed_port(has_relay);
+            if let Some(address) = peer.abandon_closed_port(has_relay) {
+                runtime::warn!("{address} accepts no new connections; using another path");
+                self.is_outdated = true;
+            }
         }
         if has_any_failed {
             self.is_outdated = true;
@@ -225,10 +228,10 @@ impl Links {
         }
     }
 
-    /// See [`Peer::observe_attempt`].
-    pub(super) fn observe_attempt(&mut self, key: &NodeKey, attempt: Attempt, now: Instant) {
-        if let Some(peer) = self.peers.get_mut(key) {
-            peer.observe_attempt(attempt, now);
+    /// See [`Link::observe_attempt`].
+    pub(super) fn observe_attempt(&mut self, (key, to): Contact, attempt: Attempt, now: Instant) {
+        if let Some(peer) = self.peers.get_mut(&key) {
+            peer.observe_attempt(to, attempt, now);
         }
     }
 

@@ -377,15 +377,13 @@ impl Mesh {
             true => call.advance(&self.identity, now),
             false => Ok(Some(Err(BusError::NoSuchNode))),
         };
-        let has_failed = matches!(answer, Err(MeshError::Socket(_)));
-        if let Some((key, started)) = connecting
-            && (has_failed || call.connecting_to().is_some())
-        {
-            let attempt = Attempt {
-                started,
-                has_failed,
+        if let Some((contact, started)) = connecting {
+            let attempt = match call.state {
+                State::Connecting { .. } => Attempt::Pending { started },
+                State::Failed(_) => Attempt::Failed { started },
+                _ => Attempt::Connected,
             };
-            self.links.observe_attempt(&key, attempt, now);
+            self.links.observe_attempt(contact, attempt, now);
         }
         let Some(answer) = answer.transpose() else {
             self.calls.push(call);

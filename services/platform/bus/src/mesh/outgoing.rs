@@ -10,7 +10,7 @@ use crate::sockets;
 use protocol::bus::BusError;
 use protocol::cluster::NodeKey;
 use protocol::mesh::{LinkMessage, OpenRemote, Ticket};
-use protocol::paths::Path;
+use protocol::paths::{Contact, Path};
 use rustix::event::{PollFd, PollFlags};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -67,8 +67,13 @@ pub(super) enum State {
     AwaitingCallback(Ticket),
     /// The relay was asked to expect this ticket.
     AwaitingRelay(Ticket),
-    /// The TCP connection is in progress since this time. It has a ticket if it goes to a relay.
-    Connecting(OwnedFd, Option<Ticket>, Instant),
+    /// The TCP connection is in progress. It has a ticket if it goes to a relay.
+    Connecting {
+        socket: OwnedFd,
+        ticket: Option<Ticket>,
+        to: Contact,
+        started: Instant,
+    },
     /// The TCP connection is ready for the handshake.
     Connected(OwnedFd),
     /// The request is sent when the handshake is complete. Then the session waits for the response.
@@ -77,8 +82,13 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) fn connect(to: SocketAddr, ticket: Option<Ticket>) -> Result<Self, MeshError> {
-        Ok(Self::Connecting(sockets::dial(to)?, ticket, Instant::now()))
+    pub(super) fn connect(to: Contact, ticket: Option<Ticket>) -> Result<Self, MeshError> {
+        Ok(Self::Connecting {
+            socket: sockets::dial(to.1)?,
+            ticket,
+            to,
+            started: Instant::now(),
+        })
     }
 
     /// Takes the first step on `path` to the node `to`.
@@ -87,7 +97,7 @@ impl State {
             Path::Direct(address) if links.is_ambiguous(&to, &address) => {
                 return Err(MeshError::OwnAddress);
             }
-            Path::Direct(address) => return Self::connect(address, None),
+            Path::Direct(address) => return Self::connect((to, address), None),
             Path::Reverse => {
                 let ticket = runtime::random();
                 let request = LinkMessage::CallBack(ticket);
@@ -109,12 +119,10 @@ impl Outgoing {
         matches!(self.dial.purpose, Purpose::Service { .. })
     }
 
-    /// The member to which a TCP connection for a service is in progress, and since when.
-    pub(super) fn connecting_to(&self) -> Option<(NodeKey, Instant)> {
-        match (&self.state, self.path) {
-            _ if !self.is_for_service() => None,
-            (State::Connecting(.., since), Path::Relayed(relay)) => Some((relay, *since)),
-            (State::Connecting(.., since), _) => Some((self.dial.key, *since)),
+    /// The destination and the start of a service's TCP connection that is in progress.
+    pub(super) fn connecting_to(&self) -> Option<(Contact, Instant)> {
+        match self.state {
+            State::Connecting { to, started, .. } if self.is_for_service() => Some((to, started)),
             _ => None,
         }
     }
@@ -164,7 +172,7 @@ impl Outgoing {
     ) -> Result<Option<Result<(), BusError>>, MeshError> {
         self.state = match std::mem::replace(&mut self.state, State::Failed(MeshError::Closed)) {
             State::Failed(error) => return Err(error),
-            State::Connecting(socket, ticket, _) if sockets::is_connected(socket.as_fd())? => {
+            State::Connecting { socket, ticket, .. } if sockets::is_connected(socket.as_fd())? => {
                 if let Some(ticket) = ticket {
                     present_ticket(socket.as_fd(), ticket)?;
                 }
@@ -191,7 +199,7 @@ impl Outgoing {
 
     pub(super) fn poll_fd(&self) -> Option<PollFd<'_>> {
         match &self.state {
-            State::Connecting(socket, ..) | State::Connected(socket) => {
+            State::Connecting { socket, .. } | State::Connected(socket) => {
                 Some(PollFd::new(socket, PollFlags::OUT))
             }
             State::Handshake(session) => Some(PollFd::from_borrowed_fd(

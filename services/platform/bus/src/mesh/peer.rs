@@ -173,28 +173,23 @@ impl Peer {
         has_failed
     }
 
-    /// Reports an attempt to connect to the address of the best outgoing link.
-    pub(super) fn observe_attempt(&mut self, attempt: Attempt, now: Instant) {
-        let best = self.direct().map(|link| link.remote);
-        if let Some(link) = self
-            .outgoing
-            .iter_mut()
-            .find(|one| Some(one.remote) == best)
-        {
+    /// See [`Link::observe_attempt`].
+    pub(super) fn observe_attempt(&mut self, to: SocketAddr, attempt: Attempt, now: Instant) {
+        if let Some(link) = self.outgoing.iter_mut().find(|link| link.remote == to) {
             link.observe_attempt(attempt, now);
         }
     }
 
-    /// Closes a link that no longer proves a direct path, and returns whether there was one. The
-    /// last link is kept unless there is a relay, because it still carries gossip.
-    pub(super) fn abandon_closed_port(&mut self, has_relay: impl FnOnce() -> bool) -> bool {
+    /// Closes a link that no longer proves a direct path, and returns its address. The last link is
+    /// kept unless there is a relay, because it still carries gossip.
+    pub(super) fn abandon_closed_port(
+        &mut self,
+        has_relay: impl FnOnce() -> bool,
+    ) -> Option<SocketAddr> {
         let closed = self.outgoing.iter().position(Link::is_port_closed);
-        let Some(index) = closed.filter(|_| self.links().count() > 1 || has_relay()) else {
-            return false;
-        };
-        self.outgoing.remove(index);
+        let index = closed.filter(|_| self.links().count() > 1 || has_relay())?;
         self.retry_soon();
-        true
+        Some(self.outgoing.remove(index).remote)
     }
 
     /// Keeps the link unless there is a link to a better address in the same family.
