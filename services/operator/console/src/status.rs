@@ -57,8 +57,8 @@ pub async fn of_node(console: &ReadOnlyConsole) -> Result<NodeStatus, CommandErr
     })
 }
 
-/// The members of the cluster, this node first; empty if membership does not respond. For reports
-/// only: decisions need [`cluster::known_members`].
+/// The members of the cluster, this node first; empty if membership does not respond. A caller that
+/// cannot handle this needs [`cluster::known_members`].
 pub async fn members(console: &ReadOnlyConsole) -> Vec<Member> {
     let members = optional_with_timeout(MEMBERSHIP_TIMEOUT, cluster::known_members(console)).await;
     members.unwrap_or_default()

@@ -275,8 +275,10 @@ pub(crate) async fn destination(console: &Console, name: String, pending: Vec<St
 /// For the command line: where the applications run, and whether new ones should be replicated.
 pub(crate) async fn placement(console: &Console) -> Answer {
     let applications = console.read(request::Applications).await?;
-    let layout = match console::cluster::known_members(console).await?.len() {
-        0 | 1 => None,
+    let layout = match status::members(console).await.len() {
+        // Membership does not respond, so only metadata can tell whether there is a cluster.
+        0 => console.read(request::Layout).await.ok(),
+        1 => None,
         _ => Some(console.read(request::Layout).await?),
     };
     let newest = layout.as_ref().map(|layout| layout.newest());

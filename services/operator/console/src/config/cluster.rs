@@ -144,7 +144,9 @@ async fn wait_for_others(console: &Console, serial: u64, time: Duration) -> Vec<
         let rows = reports.rows(console, serial).await;
         let has = |state| rows.iter().skip(1).any(|row| row.state == state);
         let left = until.saturating_duration_since(Instant::now());
-        if !(has(State::Pending) || has(State::Restarting)) || left.is_zero() || is_interrupted() {
+        // There are no rows while membership does not respond.
+        let is_pending = rows.is_empty() || has(State::Pending) || has(State::Restarting);
+        if !is_pending || left.is_zero() || is_interrupted() {
             return rows;
         }
         if has(State::Restarting) && !std::mem::replace(&mut is_announced, true) {
