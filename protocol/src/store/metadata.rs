@@ -182,6 +182,9 @@ impl Call {
     /// lease answers [`MetadataError::Stale`]. Never forwarded. `web` may use it, too, but only on a
     /// node that keeps a complete copy.
     pub const LAST_COPY: u64 = u64::MAX;
+    /// A flag in the revision: the caller has relied on no bucket other than the operation's. Later
+    /// changes of other buckets then need not make the call stale. Since release 0.4.
+    pub const ONE_BUCKET: u64 = 1 << 63;
 }
 
 impl From<Operation> for Call {

@@ -645,3 +645,37 @@ requests!(
         },
     }
 );
+
+impl Operation {
+    /// The bucket that the operation names by its ID, if there is exactly one.
+    pub fn bucket(&self) -> Option<BucketId> {
+        match self {
+            Self::GetBucketSetting { bucket, .. }
+            | Self::Change(super::Change::SetBucketSetting { bucket, .. })
+            | Self::GetObject { bucket, .. }
+            | Self::GetPart { bucket, .. }
+            | Self::GetVersioning { bucket }
+            | Self::GetNotification { bucket }
+            | Self::GetUsage { bucket }
+            | Self::GetUploadUsage { bucket }
+            | Self::GetLastChange { bucket }
+            | Self::GetOrigins { bucket, .. }
+            | Self::ListVersions { bucket, .. }
+            | Self::ListObjectParts { bucket, .. }
+            | Self::ListObjects { bucket, .. }
+            | Self::GetUpload { bucket, .. }
+            | Self::ListUploads { bucket, .. }
+            | Self::ListUploadEntries { bucket, .. }
+            | Self::ListParts { bucket, .. }
+            | Self::Snapshots { bucket }
+            | Self::SnapshotVersions { bucket, .. }
+            | Self::SnapshotKeys { bucket, .. }
+            | Self::ReadJournal { bucket, .. }
+            | Self::SnapshotParts { bucket, .. }
+            | Self::RevertBucket { bucket, .. }
+            | Self::ListLockedVersions { bucket, .. } => Some(*bucket),
+            Self::Change(change) => change.bucket(),
+            _ => None,
+        }
+    }
+}

@@ -16,11 +16,11 @@ use protocol::metadata::{BucketId, Call, MetadataError, Reply, Request, scope};
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Why this node did not carry out a request.
@@ -76,7 +76,16 @@ pub(crate) struct Proposer {
     /// The round-robin index of the next peer to ask when no leader is known.
     next_peer: Cell<usize>,
     /// See [`Self::reserve_bucket_id`].
-    bucket_opening: Mutex<()>,
+    opening_buckets: RefCell<BTreeSet<BucketId>>,
+}
+
+/// Releases a reserved bucket ID when it is dropped.
+struct Reservation<'a>(&'a RefCell<BTreeSet<BucketId>>, BucketId);
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.0.borrow_mut().remove(&self.1);
+    }
 }
 
 impl Proposer {
@@ -93,7 +102,7 @@ impl Proposer {
             peer_links,
             leader_hints: RefCell::default(),
             next_peer: Cell::new(0),
-            bucket_opening: Mutex::new(()),
+            opening_buckets: RefCell::default(),
         }
     }
 
@@ -290,8 +299,8 @@ impl Proposer {
         Ok(group.propose(Command { at_ms, change }).await??)
     }
 
-    /// Fails with [`MetadataError::BucketExists`] if the shard has a bucket with this ID. Otherwise
-    /// this node opens no other bucket until the guard is dropped.
+    /// Fails with [`MetadataError::BucketExists`] if the shard has a bucket with this ID, or if this
+    /// node is opening one.
     ///
     /// [`AnyChange::OpenBucket`] resets an empty bucket, and the request of a former leader of shard 0
     /// can arrive after its successor has used the ID.
@@ -299,14 +308,16 @@ impl Proposer {
         &self,
         group: &Rc<Group>,
         id: BucketId,
-    ) -> Result<MutexGuard<'_, ()>, Failure> {
-        let guard = self.bucket_opening.lock().await;
-        match metadata_state::bucket_name(self.read(group).await?, id)? {
-            Some(_) => Err(MetadataError::BucketExists {
-                owner: String::new(),
+    ) -> Result<Reservation<'_>, Failure> {
+        let owner = String::new();
+        let is_free = self.opening_buckets.borrow_mut().insert(id);
+        match is_free.then(|| Reservation(&self.opening_buckets, id)) {
+            Some(reserved)
+                if metadata_state::bucket_name(self.read(group).await?, id)?.is_none() =>
+            {
+                Ok(reserved)
             }
-            .into()),
-            None => Ok(guard),
+            _ => Err(MetadataError::BucketExists { owner }.into()),
         }
     }
 

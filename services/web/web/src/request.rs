@@ -318,7 +318,8 @@ impl<'a> WebRequest<'a> {
             if is_protected {
                 protection::mark_private(&mut response);
             }
-            if self.worker.credentials.revision() == website.authorized.revision {
+            let (credentials, metadata) = (&self.worker.credentials, &self.worker.metadata);
+            if credentials.is_current(metadata, &website.authorized).await {
                 return response;
             }
         }

@@ -2,7 +2,6 @@
 //! of the scope.
 
 use protocol::metadata::{Operation, scope};
-use protocol::peers::PeersCall;
 
 /// Maps each first-release client to the scopes that cover its granted operations.
 const CLIENTS: &[(&str, &[&str])] = &[
@@ -27,37 +26,18 @@ pub fn scope_of(claimed: &str, operation: &Operation) -> Option<&'static str> {
     }
 }
 
-/// Translates a call for a node of the first release; `None` if the call stays the same.
-pub(crate) fn translate_call(call: &PeersCall) -> Option<PeersCall> {
-    let client = |scope: &str| {
-        let mut clients = CLIENTS.iter();
-        let client = clients.find(|(_, scopes)| scopes.contains(&scope));
-        client.map(|(client, _)| (*client).to_owned())
-    };
-    Some(match call {
-        PeersCall::Ask {
-            client: scope,
-            call,
-        } => PeersCall::Ask {
-            client: client(scope)?,
-            call: call.clone(),
-        },
-        PeersCall::Bring {
-            client: scope,
-            call,
-            witness,
-        } => PeersCall::Bring {
-            client: client(scope)?,
-            call: call.clone(),
-            witness: witness.clone(),
-        },
-        _ => return None,
-    })
+/// The client that a node of the first release knows for `scope`; the scope itself if there is none.
+pub(crate) fn client_of(scope: &str) -> &str {
+    let client = CLIENTS.iter().find(|(_, scopes)| scopes.contains(&scope));
+    client.map_or(scope, |(client, _)| client)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer_links::for_release;
+    use protocol::peers::PeersCall;
+    use protocol::release::FIRST;
 
     #[test]
     fn call_is_granted_by_scope_or_by_first_release_client() {
@@ -103,18 +83,18 @@ mod tests {
             ("buckets", Some("console")),
             ("cluster", Some("console")),
             ("node", Some("console")),
-            ("anything", None),
+            ("anything", Some("anything")),
         ] {
             let call = PeersCall::Ask {
                 client: scope.into(),
                 call: Operation::Roster.into(),
             };
-            let client_name = match translate_call(&call) {
+            let client_name = match for_release(&call, FIRST) {
                 Some(PeersCall::Ask { client, .. }) => Some(client),
                 _ => None,
             };
             assert_eq!(client_name.as_deref(), expected, "{scope}");
         }
-        assert!(translate_call(&PeersCall::Settle { shard: 0 }).is_none());
+        assert!(for_release(&PeersCall::Settle { shard: 0 }, FIRST).is_none());
     }
 }

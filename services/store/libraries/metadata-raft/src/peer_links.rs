@@ -13,6 +13,7 @@ use protocol::cluster::Roster;
 use protocol::membership::Member;
 use protocol::message;
 use protocol::message::Message;
+use protocol::metadata::Call;
 use protocol::peers::{Peers, PeersAnswer, PeersCall};
 use protocol::release;
 use runtime::{Bus, CallError, Client, Link};
@@ -139,6 +140,44 @@ fn about_node(node: &str, problem: Message) -> Message {
     message!("about-node", "node {node}: ", node) + problem
 }
 
+/// Translates a forwarded call for a node of an earlier release; `None` if the call stays the same.
+pub(crate) fn for_release(call: &PeersCall, release: u32) -> Option<PeersCall> {
+    if release >= release::V0_4 {
+        return None;
+    }
+    let client = |scope: &str| match release {
+        release::FIRST => first_release::client_of(scope).to_owned(),
+        _ => scope.to_owned(),
+    };
+    let plain = |call: &Call| Call {
+        revision: call.revision & !Call::ONE_BUCKET,
+        operation: call.operation.clone(),
+    };
+    Some(match call {
+        PeersCall::Ask {
+            client: scope,
+            call,
+        } => PeersCall::Ask {
+            client: client(scope),
+            call: plain(call),
+        },
+        PeersCall::Bring {
+            client: scope,
+            call,
+            witness,
+        } => PeersCall::Bring {
+            client: client(scope),
+            call: plain(call),
+            witness: witness.clone(),
+        },
+        PeersCall::ReadInZone { client, call } => PeersCall::ReadInZone {
+            client: client.clone(),
+            call: plain(call),
+        },
+        _ => return None,
+    })
+}
+
 impl PeerLinks {
     /// Creates connections to the members of `roster` over `transport`. A message has at most
     /// `message_bytes_max` bytes.
@@ -246,11 +285,12 @@ impl PeerLinks {
             return Err(PeerLinkError::NotSent(why));
         }
         // Most calls are Raft messages, which are the same in all releases.
-        let is_forwarded = matches!(call, PeersCall::Ask { .. } | PeersCall::Bring { .. });
-        let translated = match is_forwarded && self.release_at(node) == release::FIRST {
-            true => first_release::translate_call(call),
-            false => None,
-        };
+        let is_forwarded = matches!(
+            call,
+            PeersCall::Ask { .. } | PeersCall::Bring { .. } | PeersCall::ReadInZone { .. }
+        );
+        let translated = is_forwarded.then(|| for_release(call, self.release_at(node)));
+        let translated = translated.flatten();
         let call = translated.as_ref().unwrap_or(call);
         let periodic = repeats::periodic(call).filter(|_| self.release_at(node) >= release::V0_4);
         let sent = async {

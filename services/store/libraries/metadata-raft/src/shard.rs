@@ -22,7 +22,7 @@ use super::transfer::changed_keys::ChangedKeys;
 use super::types::{Entry, LogId, Proposal, StoredMembership, Vote};
 use crate::Error;
 use fjall::Slice;
-use metadata_state::Rows;
+use metadata_state::{Affected, Revisions, Rows};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use serde::{Serialize, de::DeserializeOwned};
@@ -50,7 +50,7 @@ pub struct Shard {
     /// The new entries that wait for more.
     pub(super) batch: Rc<Batch>,
     /// The revision of the registry, as applied. Only shard 0 has one.
-    revision: Cell<u64>,
+    revisions: RefCell<Revisions>,
     revision_changed: Notify,
     /// The index up to which openraft was asked to purge the log.
     pub(super) purge_target: Cell<Option<u64>>,
@@ -125,12 +125,12 @@ impl Shard {
             paused: Rc::default(),
             install_needs_bytes: Cell::new(0),
             batch: Rc::new(Batch::of_shard(number)),
-            revision: Cell::new(0),
+            revisions: RefCell::default(),
             revision_changed: Notify::new(),
             purge_target: Cell::default(),
             trackers: RefCell::default(),
         };
-        shard.refresh_revision()?;
+        shard.refresh_revision(Affected::All)?;
         Ok(shard)
     }
 
@@ -140,7 +140,12 @@ impl Shard {
 
     /// The current revision of the registry (keys, buckets and permissions).
     pub fn revision(&self) -> u64 {
-        self.revision.get()
+        self.revisions().current()
+    }
+
+    /// The recent revisions of the registry.
+    pub fn revisions(&self) -> Ref<'_, Revisions> {
+        self.revisions.borrow()
     }
 
     /// Waits for the next change of the revision.
@@ -168,10 +173,11 @@ impl Shard {
         is_patching.then(|| Overlay::of(self)).transpose()
     }
 
-    fn refresh_revision(&self) -> Result<(), Error> {
+    fn refresh_revision(&self, affected: Affected) -> Result<(), Error> {
         if self.number == 0 {
             let revision = metadata_state::revision(self)?;
-            if self.revision.replace(revision) != revision {
+            if revision != self.revision() {
+                self.revisions.borrow_mut().advance(revision, affected);
                 self.revision_changed.notify_waiters();
             }
         }
@@ -352,6 +358,7 @@ impl Shard {
     pub(crate) fn store_applied(
         &self,
         mut writes: Vec<Write>,
+        affected: Affected,
         log_id: LogId,
         membership: Option<StoredMembership>,
     ) -> Result<(), Error> {
@@ -375,7 +382,7 @@ impl Shard {
         if log_id.index.is_multiple_of(batch_entries()) {
             self.disk.activity.batch_applied.notify_waiters();
         }
-        self.refresh_revision()
+        self.refresh_revision(affected)
     }
 
     /// Makes the rows of `generation` the current state, as of the entry `applied`. On return they
@@ -434,7 +441,7 @@ impl Shard {
         raft_state.applied = applied;
         raft_state.membership = membership.clone();
         drop(raft_state);
-        self.refresh_revision()
+        self.refresh_revision(Affected::All)
     }
 
     /// Marks the replica as discarded, and switches to a generation without rows. Readers see that
@@ -448,7 +455,7 @@ impl Shard {
         self.is_discarded.set(true);
         self.install_needs_bytes.set(0);
         self.raft_state.borrow_mut().generation = empty_generation;
-        self.refresh_revision()
+        self.refresh_revision(Affected::All)
     }
 
     /// The prefix of the state's keys in the keyspace: shard and generation.

@@ -7,7 +7,7 @@ use super::snapshot::{RaftSnapshot, Snapshot, View};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types};
 use crate::Error;
 use futures_util::{Stream, TryStreamExt};
-use metadata_state::{Command, Outcome};
+use metadata_state::{Affected, Command, Outcome};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -78,10 +78,12 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let log_id = entry.log_id();
-            let mut membership = None;
+            let (mut membership, mut affected) = (None, Affected::All);
             let (outcome, writes) = match entry.payload {
                 EntryPayload::Blank => (Ok(Reply::Done), Vec::new()),
                 EntryPayload::Normal(proposal) => {
+                    // The command reports a damaged row itself.
+                    affected = Affected::by(&*self.shard, &proposal.0.change).unwrap_or(affected);
                     let applied = self.apply_command(proposal.0).await;
                     applied.map_err(io::Error::other)?
                 }
@@ -91,7 +93,7 @@ impl RaftStateMachine<Types> for StateMachine {
                 }
             };
             self.shard
-                .store_applied(writes, log_id, membership)
+                .store_applied(writes, affected, log_id, membership)
                 .map_err(io::Error::other)?;
             if let Some(responder) = responder {
                 responder.send(outcome);

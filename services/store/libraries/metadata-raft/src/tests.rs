@@ -414,7 +414,9 @@ fn entries_are_readable_before_and_after_they_are_durable() {
         let blank = |index| Entry::new_blank(log_id(index));
         shard.append((0..10).map(blank), || {}).unwrap();
         assert_eq!(indexes(&shard, 2, 5), [2, 3, 4]);
-        shard.store_applied(Vec::new(), log_id(6), None).unwrap();
+        shard
+            .store_applied(Vec::new(), metadata_state::Affected::All, log_id(6), None)
+            .unwrap();
         shard.disk.write_and_wait(Vec::new()).await.unwrap();
         assert_eq!(shard.raft_state().tail.len(), 3);
         assert_eq!(indexes(&shard, 5, 9), [5, 6, 7, 8]);

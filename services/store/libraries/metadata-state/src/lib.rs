@@ -40,6 +40,7 @@ mod reads;
 mod registry;
 mod renaming;
 mod restoring;
+mod revisions;
 mod roster;
 mod rows;
 mod schedule;
@@ -83,6 +84,7 @@ pub use registry::{
     missing_keys, next_bucket, registered, revision, usage, volume_hash_keys,
 };
 pub use restoring::revert_times;
+pub use revisions::{Affected, Revisions};
 pub use roster::{ClusterChange, is_invited, roster};
 pub use rows::format_of_row;
 pub use schedule::{

@@ -583,13 +583,17 @@ impl Admission {
     async fn call(&self, operation: Operation, changes: bool) -> Result<Reply, Failure> {
         let metadata = &self.worker.metadata;
         let mut call = Call::from(operation);
-        for _ in 0..STALE_RETRIES_MAX {
+        for attempt in 0..STALE_RETRIES_MAX {
             if self.reads_through.get()
                 && let Some(reply) = Box::pin(read_through::prepare(self, &call.operation)).await?
             {
                 return Ok(reply);
             }
             call.revision = self.revision.get();
+            // A retry follows a new check of the other buckets, such as the source of a copy.
+            if attempt > 0 || self.has_one_bucket(&call.operation) {
+                call.revision |= Call::ONE_BUCKET;
+            }
             let answer = match changes {
                 true => metadata.write(&call).await,
                 false => metadata.read(&call).await,
@@ -606,6 +610,14 @@ impl Admission {
         Err(MetadataError::Stale.into())
     }
 
+    /// Whether the operation and all checks concern the request's own bucket.
+    fn has_one_bucket(&self, operation: &Operation) -> bool {
+        let id = |bucket: &Option<Rc<Bucket>>| bucket.as_ref().map(|bucket| bucket.id);
+        let (own, rights) = (id(&self.bucket), self.checked_rights.borrow());
+        operation.bucket().is_none_or(|named| Some(named) == own)
+            && rights.iter().all(|right| id(&right.bucket) == own)
+    }
+
     /// Updates whether the bucket encrypts by default.
     fn update_default_encryption(&self, encrypts: bool) -> Result<(), Failure> {
         self.encrypts.set(encrypts);
@@ -620,49 +632,42 @@ impl Admission {
         )))
     }
 
-    /// Repeats all checks after keys, rights or buckets have changed, until all pass at the same
-    /// revision.
+    /// Repeats all checks after keys, rights or buckets have changed. Later calls carry the oldest
+    /// of their revisions.
     async fn renew(&self) -> Result<(), Failure> {
         let checked_rights: Vec<CheckedRight> = self.checked_rights.borrow().clone();
-        for _ in 0..STALE_RETRIES_MAX {
-            let mut revisions = Vec::with_capacity(checked_rights.len());
-            for right in &checked_rights {
-                let name = right.bucket_name.as_deref();
-                let authorized = self.worker.authorize(self.caller(), name).await?;
-                // The key may have been recreated with the same id and a different secret, which
-                // invalidates the signature.
-                let secret = authorized.key.as_ref().map(|key| &key.secret_key);
-                if secret != self.key.as_ref().map(|key| &key.secret_key) {
-                    return Err(Failure::Denied(ErrorCode::SignatureDoesNotMatch.into()));
-                }
-                let (required, target) = (right.required, &right.target);
-                let checked = check(&authorized, name, required, target, &self.parsed);
-                checked.await.map_err(Failure::Denied)?;
-                let id = authorized.bucket.as_ref().map(|bucket| bucket.id);
-                if right.bucket.as_ref().is_some_and(|old| Some(old.id) != id) {
-                    // The name no longer refers to the bucket that the request was meant for.
-                    // The cache may have been outdated, so a new bucket must not look missing.
-                    id.ok_or(MetadataError::NoSuchBucket)?;
-                    return Err(Failure::Denied(S3Error::with(
-                        ErrorCode::ServiceUnavailable,
-                        "The bucket has been replaced. Please send the request again.",
-                    )));
-                }
-                revisions.push(authorized.revision);
-                self.note_read_through(&authorized);
-                // The first check is for the request's own bucket.
-                if revisions.len() == 1 {
-                    self.parsed.settings.set(authorized.kinds);
-                    self.update_default_encryption(authorized.kinds.has(SettingKind::Encryption))?;
-                }
+        let mut oldest = None;
+        for right in &checked_rights {
+            let name = right.bucket_name.as_deref();
+            let authorized = self.worker.authorize(self.caller(), name).await?;
+            // The key may have been recreated with the same id and a different secret, which
+            // invalidates the signature.
+            let secret = authorized.key.as_ref().map(|key| &key.secret_key);
+            if secret != self.key.as_ref().map(|key| &key.secret_key) {
+                return Err(Failure::Denied(ErrorCode::SignatureDoesNotMatch.into()));
             }
-            if let [first, rest @ ..] = revisions.as_slice()
-                && rest.iter().all(|other| other == first)
-            {
-                self.revision.set(*first);
-                return Ok(());
+            let (required, target) = (right.required, &right.target);
+            let checked = check(&authorized, name, required, target, &self.parsed);
+            checked.await.map_err(Failure::Denied)?;
+            let id = authorized.bucket.as_ref().map(|bucket| bucket.id);
+            if right.bucket.as_ref().is_some_and(|old| Some(old.id) != id) {
+                // The name no longer refers to the bucket that the request was meant for.
+                // The cache may have been outdated, so a new bucket must not look missing.
+                id.ok_or(MetadataError::NoSuchBucket)?;
+                return Err(Failure::Denied(S3Error::with(
+                    ErrorCode::ServiceUnavailable,
+                    "The bucket has been replaced. Please send the request again.",
+                )));
             }
+            self.note_read_through(&authorized);
+            // The first check is for the request's own bucket.
+            if oldest.is_none() {
+                self.parsed.settings.set(authorized.kinds);
+                self.update_default_encryption(authorized.kinds.has(SettingKind::Encryption))?;
+            }
+            oldest = Some(authorized.revision.min(oldest.unwrap_or(u64::MAX)));
         }
-        Err(MetadataError::Stale.into())
+        self.revision.update(|old| oldest.unwrap_or(old));
+        Ok(())
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Each entry carries the revision of keys, rights and buckets at the time of metadata's reply. A
 //! request that relies on it sends this revision with its call, and metadata refuses the call if
-//! there is a newer one ([`MetadataError::Stale`]). So entries need no time to live, and a revoked
-//! right is never used. A request is never *denied* based on a cached reply (see
+//! a later change affects it ([`MetadataError::Stale`]). So entries need no time to live, and a
+//! revoked right is never used. A request is never *denied* based on a cached reply (see
 //! [`crate::admission`]), because no later call would detect that it is stale.
 
 use crate::limits::{CREDENTIALS_MAX, POLICIES_BYTES_MAX, STALE_RETRIES_MAX};
@@ -12,7 +12,7 @@ use crate::metadata::MetadataLink;
 use protocol::bucket_settings::{Lifecycle, SettingKind, SettingKinds};
 use protocol::metadata::request::{Authorize, GetAclName, GetBucketSetting};
 use protocol::metadata::{
-    AccessKey, Authorization, Bucket, KeyUser, MetadataError, Rights, user_id, user_of_id,
+    AccessKey, Authorization, Bucket, Call, KeyUser, MetadataError, Rights, user_id, user_of_id,
 };
 use s3_wire::acl::BucketAcl;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -415,7 +415,8 @@ impl Credentials {
                 bucket: bucket.id,
                 kind: setting.kind,
             };
-            match metadata.request_boxed(operation, anonymous.revision).await {
+            let revision = anonymous.revision | Call::ONE_BUCKET;
+            match metadata.request_boxed(operation, revision).await {
                 Err(MetadataError::Stale) => {}
                 Ok((document, _)) => {
                     let parsed = document.and_then(|text| (setting.parse)(&text));
@@ -427,6 +428,21 @@ impl Credentials {
             }
         }
         Err(MetadataError::Stale)
+    }
+
+    /// Whether a reply about a bucket still holds, as far as this thread knows. Asks metadata only
+    /// if the registry has changed since.
+    pub async fn is_current(&self, metadata: &MetadataLink, authorized: &Authorized) -> bool {
+        let is_latest = authorized.revision == self.revision.get();
+        let Some(bucket) = authorized.bucket.as_ref().filter(|_| !is_latest) else {
+            return is_latest;
+        };
+        let any_read = GetBucketSetting {
+            bucket: bucket.id,
+            kind: SettingKind::Website,
+        };
+        let revision = authorized.revision | Call::ONE_BUCKET;
+        metadata.request_boxed(any_read, revision).await.is_ok()
     }
 
     /// Records that metadata is at `revision` and removes everything older. Revisions only

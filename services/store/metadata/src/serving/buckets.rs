@@ -23,145 +23,55 @@
 //! [`Failure::NotLeader`] sends the call to the new leader, so it is returned only before the first
 //! step that clients can see. A repeated deletion could remove a later bucket of the same name.
 
+mod creation;
 mod recovery;
+
+pub(crate) use creation::NewBucket;
 
 use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use crate::serving::service::Service;
-use metadata_raft::{Group, Shard};
+use creation::Creations;
+use metadata_raft::Group;
 use metadata_state::{AnyChange, Outcome};
-use protocol::block::HashKey;
-use protocol::metadata::{Bucket, BucketId, MetadataError, Reply, Versioning, user_of_id};
+use protocol::metadata::{Bucket, BucketId, MetadataError, Reply, Versioning};
 use protocol::peers::{PeersAnswer, PeersCall, SHARD_BUCKETS_MAX, ShardBucket};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 /// How often to look for interrupted changes that another node may have begun.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 /// Without interruptions, repairs list one bucket in this time on average.
 const PAUSE_PER_BUCKET: Duration = Duration::from_secs(5);
-/// Every storage node has a replica of shard 0. If there are more than this, it gets no new buckets,
-/// because each of their writes would travel to all nodes.
-const REGISTRY_REPLICAS_MAX: usize = 3;
 
-/// Creates and deletes buckets, one at a time.
+/// Creates and deletes buckets.
 pub(crate) struct Buckets {
     proposer: Rc<Proposer>,
-    lock: Mutex<()>,
+    /// Exclusive for a batch of creations, a deletion or a repair.
+    lock: RwLock<()>,
+    creations: Creations,
     /// When a step last failed, or another node last led shard 0.
     interrupted_at: Cell<Instant>,
-    /// Keeps a series of failed creations from trying the same IDs again.
-    next_id_min: Cell<u64>,
 }
 
 impl Buckets {
     pub(crate) fn new(proposer: Rc<Proposer>) -> Self {
         Self {
             proposer,
-            lock: Mutex::new(()),
+            lock: RwLock::new(()),
+            creations: Creations::default(),
             interrupted_at: Cell::new(Instant::now()),
-            next_id_min: Cell::new(0),
         }
-    }
-
-    /// See [`protocol::metadata::Operation::CreateBucket`].
-    pub(crate) async fn create(
-        &self,
-        name: String,
-        owner: String,
-        hash_key: HashKey,
-        locked: bool,
-    ) -> Result<Reply, Failure> {
-        let _guard = self.lock.lock().await;
-        let id = {
-            let registry = self.proposer.read(self.proposer.registry()).await?;
-            let found = metadata_state::find_bucket(registry, &name).map_err(unavailable)?;
-            if let Some(bucket) = found {
-                return Err(MetadataError::BucketExists {
-                    owner: bucket.owner,
-                }
-                .into());
-            }
-            // Programs count against the quota of their bucket's owner.
-            let source = name.strip_prefix(protocol::functions::BUCKET_PREFIX);
-            let source = source.map(|source| metadata_state::find_bucket(registry, source));
-            let source = source.transpose().map_err(unavailable)?.flatten();
-            let charged = source.as_ref().map_or(&owner, |source| &source.owner);
-            self.next_id(registry, charged).map_err(unavailable)?
-        };
-        let id = self.open(id, &name, locked).await?;
-        let register = AnyChange::RegisterBucket {
-            id,
-            name,
-            owner,
-            hash_key,
-            versioned: locked,
-        };
-        let registered = self.register(register).await;
-        if registered.is_err() && self.proposer.is_alone() {
-            // Registration failed, so remove the bucket. If that fails, the repair does it. In a
-            // cluster, only the repair may remove it, because another leader may have reused the
-            // ID.
-            self.remove(self.proposer.shard(id), id).await?;
-        }
-        registered
-    }
-
-    /// Opens a bucket in the shard of `id`, and returns its ID. That is a later one if a failed
-    /// creation has left a bucket there.
-    async fn open(
-        &self,
-        mut id: BucketId,
-        name: &str,
-        locked: bool,
-    ) -> Result<BucketId, MetadataError> {
-        let group = self.proposer.shard(id);
-        loop {
-            let name = name.to_owned();
-            let open = AnyChange::OpenBucket { id, name, locked };
-            match self.commit(group, open).await {
-                Err(MetadataError::BucketExists { .. }) => {
-                    self.interrupted_at.set(Instant::now());
-                    id.0 += 1;
-                    while self.proposer.shard(id).number() != group.number() {
-                        id.0 += 1;
-                    }
-                    self.next_id_min.set(id.0);
-                }
-                outcome => return outcome.map(|_| id),
-            }
-        }
-    }
-
-    /// The ID of a new bucket: the next one in a suitable shard. The IDs in between stay unused.
-    fn next_id(&self, registry: &Shard, owner: &str) -> Result<BucketId, metadata_state::Error> {
-        let mut id = metadata_state::next_bucket(registry)?;
-        id.0 = id.0.max(self.next_id_min.get());
-        let owned = user_of_id(owner).map(|user| metadata_state::owned_buckets(registry, user));
-        let owned = owned.transpose()?.unwrap_or_default();
-        let oldest = owned.into_iter().map(|(_, id)| id).min();
-        let shard_of = |id| self.proposer.shard(id).number();
-        let avoids_registry = self.proposer.groups().len() > 1
-            && self.proposer.registry().peers().len() > REGISTRY_REPLICAS_MAX;
-        let is_suitable = |shard| match oldest {
-            // A user's quota is exact only within a shard.
-            Some(oldest) => shard == shard_of(oldest),
-            None => shard != 0 || !avoids_registry,
-        };
-        while !is_suitable(shard_of(id)) {
-            id.0 += 1;
-        }
-        Ok(id)
     }
 
     /// Deletes the bucket with this name or alias, but not its functions.
     pub(super) async fn delete(&self, name: &str) -> Result<Reply, Failure> {
-        let _guard = self.lock.lock().await;
+        let _guard = self.lock.write().await;
         let bucket = self.find(name).await?;
         self.close(bucket.id).await?;
         Ok(self.finish_deletion(bucket.id, bucket.name).await?)
@@ -190,7 +100,7 @@ impl Buckets {
         name: String,
         versioning: Versioning,
     ) -> Result<Reply, Failure> {
-        let _guard = self.lock.lock().await;
+        let _guard = self.lock.read().await;
         let bucket = self.find(&name).await?;
         let (id, name) = (bucket.id, bucket.name);
         let group = self.proposer.shard(id);
@@ -273,7 +183,7 @@ impl Buckets {
     ///
     /// Returns the number of buckets.
     async fn repair(&self, service: &Service) -> Result<usize, MetadataError> {
-        let _guard = self.lock.lock().await;
+        let _guard = self.lock.write().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let named = registry.spawn_read(|rows| {
             let mut named = HashMap::new();

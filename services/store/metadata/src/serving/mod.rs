@@ -3,6 +3,7 @@
 //! - `service.rs`: how a call is checked and carried out on this node
 //! - `routing.rs`: how a call reaches the node that leads its shard
 //! - `peer_service.rs`: calls from other nodes
+//! - `authorizations.rs`: when a caller's cached keys and rights are stale
 //! - `registry_lease.rs`: when a node may use its own copy of keys, permissions and bucket names
 //! - `read_leases.rs`: when a node may read a bucket from its own replica
 //! - `zone_reads.rs`: how reads of objects are answered without the leader
@@ -25,6 +26,7 @@
 //! - `user_quota.rs`: one quota for all buckets of a user
 //! - `volumes.rs`, `volume_guard.rs`: what a volume service, and what others, may do with its bucket
 
+mod authorizations;
 mod bucket_states;
 pub(crate) mod buckets;
 mod erasure;

@@ -7,9 +7,14 @@
 //!
 //! # How a node gets a lease
 //! 1. Each second, the node sends the leader the revision of its copy.
-//! 2. The leader confirms that it still leads, and grants the lease only if this revision is the
-//!    current one. The leader grants itself a lease in the same way.
+//! 2. The leader confirms that it still leads, and grants the lease if this revision is the current
+//!    one. Its own copy is always current.
 //! 3. The lease expires [`LEASE_MS`] after the node *sent* its request.
+//!
+//! During a series of changes, the revision is never current when the request arrives. So a node
+//! that has the revision of its previous request becomes a holder for [`RENEW_INTERVAL`], and is
+//! asked to confirm the current revision. If it does so in that time, it gets the lease: its copy
+//! has all earlier changes, and all later ones wait for it.
 //!
 //! # How the leader acknowledges a registry change
 //! 1. The leader commits the change, which raises the revision.
@@ -39,13 +44,13 @@ use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
 use protocol::metadata::scope::members::{APPLICATION_PREFIX, IDENTITY_PREFIX};
-use protocol::metadata::{Change, MetadataError, Operation, ROLE_PREFIX, scope};
+use protocol::metadata::{Call, Change, MetadataError, Operation, ROLE_PREFIX, scope};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{Notify, RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, Notify, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_millis(LEASE_MS);
@@ -65,6 +70,12 @@ pub(crate) struct RegistryLease {
     /// node confirms a revision, it takes the lock exclusively once. After that, no write that was
     /// admitted under an older revision is in progress.
     admitted_writes: RwLock<()>,
+    /// The number of drains of these writes that have begun.
+    drains: Cell<u64>,
+    /// The number of the last complete drain. Locked during a drain.
+    last_drain: Mutex<u64>,
+    /// Locked while the leader asks for confirmations, so that waiting changes share the next round.
+    confirming: Mutex<()>,
     /// When this node's lease expires.
     until: Cell<Option<Instant>>,
     renewed: Notify,
@@ -87,6 +98,8 @@ struct Leases {
     /// Whether the holder of an earlier leader's lease may have left writes in the logs.
     may_have_pending_writes: bool,
     holders: BTreeMap<u64, Holder>,
+    /// The leader's revision at the last request of each node.
+    requested_at: BTreeMap<u64, u64>,
     /// The nodes that get no lease, because they are about to lose their copy.
     retired: BTreeSet<u64>,
 }
@@ -98,12 +111,28 @@ struct Holder {
     until: Instant,
 }
 
+impl Leases {
+    /// Adds or updates a holder. Requests can overtake each other, so no value decreases.
+    fn extend(&mut self, id: u64, name: &str, confirmed: u64, until: Instant) {
+        let old = self.holders.get(&id);
+        let holder = Holder {
+            name: name.into(),
+            confirmed: old.map_or(confirmed, |old| old.confirmed.max(confirmed)),
+            until: old.map_or(until, |old| old.until.max(until)),
+        };
+        self.holders.insert(id, holder);
+    }
+}
+
 impl RegistryLease {
     pub(crate) fn new(proposer: Rc<Proposer>) -> Self {
         Self {
             started_empty: proposer.registry().revision() == 0,
             proposer,
             admitted_writes: RwLock::new(()),
+            drains: Cell::new(0),
+            last_drain: Mutex::new(0),
+            confirming: Mutex::new(()),
             until: Cell::new(None),
             renewed: Notify::new(),
             drained_revision: Cell::new(None),
@@ -180,6 +209,7 @@ impl RegistryLease {
     /// A call with revision 0 relies on no cached permission, and needs no lease. It does not wait,
     /// because a gateway or a node without a majority would wait in vain.
     pub(crate) async fn wait_for_revision(&self, revision: u64) {
+        let revision = revision & !Call::ONE_BUCKET;
         if revision != 0 {
             self.wait_for_copy(revision).await;
         }
@@ -277,9 +307,16 @@ impl RegistryLease {
         }
     }
 
-    /// Waits until every write that has been admitted so far has ended.
+    /// Waits until every write that has been admitted so far has ended. Each drain delays new
+    /// writes, so callers that wait at the same time share one.
     async fn drain_writes(&self) {
-        drop(self.admitted_writes.write().await);
+        let begun = self.drains.get();
+        let mut last = self.last_drain.lock().await;
+        if *last <= begun {
+            self.drains.update(|drains| drains + 1);
+            drop(self.admitted_writes.write().await);
+            *last = self.drains.get();
+        }
     }
 
     /// On the leader of shard 0: grants a lease to `holder`, whose copy has `revision`. `name` is
@@ -297,22 +334,53 @@ impl RegistryLease {
             return PeersAnswer::NotLeader { leader };
         }
         self.observe(registry.term());
-        let current = registry.revision();
-        if revision != current {
-            return PeersAnswer::Behind { revision: current };
-        }
+        let (current, until) = (registry.revision(), Instant::now() + LEASE_WITH_MARGIN);
         if self.leases.borrow().retired.contains(&holder) {
             return PeersAnswer::Refused("the node's registry replica is being removed".into());
         }
-        if let Some(name) = name {
-            let holder_now = Holder {
-                name,
-                confirmed: revision,
-                until: Instant::now() + LEASE_WITH_MARGIN,
-            };
-            self.leases.borrow_mut().holders.insert(holder, holder_now);
+        let Some(name) = name else {
+            return PeersAnswer::Leased;
+        };
+        let previous = self
+            .leases
+            .borrow_mut()
+            .requested_at
+            .insert(holder, current);
+        let keeps_up = previous.is_some_and(|previous| (previous..current).contains(&revision));
+        let is_current = revision == current
+            || keeps_up && Box::pin(self.catch_up(holder, &name, revision)).await;
+        if !is_current {
+            return PeersAnswer::Behind { revision: current };
         }
+        self.leases
+            .borrow_mut()
+            .extend(holder, &name, revision, until);
         PeersAnswer::Leased
+    }
+
+    /// Makes a node whose copy has `revision` a holder for a short time. Returns whether it has
+    /// confirmed the current revision in that time.
+    async fn catch_up(&self, id: u64, name: &str, revision: u64) -> bool {
+        let (until, term) = (Instant::now() + RENEW_INTERVAL, self.leases.borrow().term);
+        self.leases.borrow_mut().extend(id, name, revision, until);
+        let has_confirmed = self.ask_to_confirm(id, name, until).await;
+        let leases = self.leases.borrow();
+        has_confirmed
+            && Instant::now() < until
+            && leases.term == term
+            && !leases.retired.contains(&id)
+    }
+
+    /// Asks a holder to confirm the current revision before `until`. Returns whether it has.
+    async fn ask_to_confirm(&self, id: u64, name: &str, until: Instant) -> bool {
+        let revision = self.proposer.registry().revision();
+        let (links, call) = (self.proposer.peer_links(), PeersCall::Confirm { revision });
+        let answer = timeout_at(until, links.call(name, &call, LEASE_WITH_MARGIN)).await;
+        let has_confirmed = matches!(answer, Ok(Ok(PeersAnswer::Done)));
+        if has_confirmed && let Some(holder) = self.leases.borrow_mut().holders.get_mut(&id) {
+            holder.confirmed = holder.confirmed.max(revision);
+        }
+        has_confirmed
     }
 
     /// On the leader: records its term. In a new term, an earlier leader may have granted leases
@@ -391,6 +459,7 @@ impl RegistryLease {
     /// Asks all holders to confirm the revision, until they have confirmed or their leases have
     /// expired. Returns the holders that have not confirmed.
     async fn collect_confirmations(&self, revision: u64) -> Vec<u64> {
+        let _turn = self.confirming.lock().await;
         let old: Vec<(u64, String)> = {
             let leases = self.leases.borrow();
             let old = leases.holders.iter();
@@ -399,7 +468,6 @@ impl RegistryLease {
                 .collect()
         };
         let asked = old.into_iter().map(|(id, name)| async move {
-            let call = PeersCall::Confirm { revision };
             loop {
                 // The holder may have renewed its lease at the new revision meanwhile.
                 let until = match self.leases.borrow().holders.get(&id) {
@@ -409,13 +477,7 @@ impl RegistryLease {
                 if Instant::now() >= until {
                     return Some(id);
                 }
-                let links = self.proposer.peer_links();
-                let asked = links.call(&name, &call, LEASE_WITH_MARGIN);
-                if let Ok(Ok(PeersAnswer::Done)) = timeout_at(until, asked).await {
-                    let mut leases = self.leases.borrow_mut();
-                    if let Some(holder) = leases.holders.get_mut(&id) {
-                        holder.confirmed = holder.confirmed.max(revision);
-                    }
+                if self.ask_to_confirm(id, &name, until).await {
                     return None;
                 }
                 tokio::time::sleep_until(until.min(Instant::now() + RETRY_DELAY)).await;

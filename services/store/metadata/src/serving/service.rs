@@ -16,7 +16,8 @@ use crate::garbage::lifecycle;
 use crate::garbage::space::Space;
 use crate::garbage::sweep::{self, Extent, PassRequests, Sweep};
 use crate::proposer::{Failure, Proposer};
-use crate::serving::buckets::Buckets;
+use crate::serving::authorizations::Basis;
+use crate::serving::buckets::{Buckets, NewBucket};
 use crate::serving::events::{self, HungNodes};
 use crate::serving::key_uses::KeyUses;
 use crate::serving::keyring::Keyring;
@@ -145,24 +146,6 @@ impl Service {
         self.proposer.registry().revision()
     }
 
-    /// Checks that the caller's cached view of keys and buckets is still valid.
-    fn admit(&self, revision: u64) -> Result<(), MetadataError> {
-        self.check_lease(revision)?;
-        if revision != 0 && revision != self.revision() {
-            return Err(MetadataError::Stale);
-        }
-        Ok(())
-    }
-
-    /// Checks that this node may use its copy of the registry now.
-    fn check_lease(&self, revision: u64) -> Result<(), MetadataError> {
-        if revision != 0 && !self.registry_lease.is_held() {
-            let why = "cannot check permissions: the leader of shard 0 is unreachable; try again";
-            return Err(unavailable(why));
-        }
-        Ok(())
-    }
-
     /// Answers a call of a client that was granted `scope`.
     pub(crate) async fn answer_in(&self, scope: &str, mut call: Call) -> Answer {
         if let Operation::Change(Change::TakeSnapshot {
@@ -232,11 +215,11 @@ impl Service {
         call: Call,
         guard: BlockGuard,
     ) -> Result<Reply, Failure> {
-        let (revision, operation) = (call.revision, call.operation);
-        self.admit(revision)?;
+        let (basis, operation) = (self.basis_of(&call)?, call.operation);
+        self.admit(basis)?;
         metadata_state::check(&operation)?;
         if let Some(shard) = read_target(&operation) {
-            return self.read(shard, &operation, revision).await;
+            return self.read(shard, &operation, basis).await;
         }
         self.guard_volumes(scope, &operation)?;
         if let Some(error) = self.space_error(scope, &operation)
@@ -255,7 +238,7 @@ impl Service {
             Operation::Change(change) => change,
             Operation::ChangeUsers(change) => {
                 let fresh = fresh_key();
-                return Box::pin(self.register(AnyChange::Users { change, fresh }, revision)).await;
+                return Box::pin(self.register(AnyChange::Users { change, fresh }, basis)).await;
             }
             other => return Box::pin(self.administer(scope, other)).await,
         };
@@ -272,16 +255,14 @@ impl Service {
             Some(bucket) => {
                 let changes_objects = LastChanges::counts(&change);
                 let allowance = self.allowance(scope, bucket, &change).await?;
-                let reply = self
-                    .write(bucket, change, allowance, revision, guard)
-                    .await?;
+                let reply = self.write(bucket, change, allowance, basis, guard).await?;
                 if changes_objects {
                     let term = self.proposer.shard(bucket).term();
                     self.last_changes.record(bucket, term, runtime::unix_ms());
                 }
                 Ok(reply)
             }
-            None => Box::pin(self.register(change.into(), revision)).await,
+            None => Box::pin(self.register(change.into(), basis)).await,
         }
     }
 
@@ -392,7 +373,13 @@ impl Service {
                     let registry = self.proposer.read(self.proposer.registry()).await?;
                     names::check_user_bucket_name(registry, user, &name)??;
                 }
-                let outcome = self.buckets.create(name, owner, hash_key, locked).await;
+                let bucket = NewBucket {
+                    name,
+                    owner,
+                    hash_key,
+                    locked,
+                };
+                let outcome = self.buckets.create(bucket).await;
                 self.propagate_change(outcome).await?
             }
             Operation::PutVersioning { name, versioning } => {
@@ -430,13 +417,13 @@ impl Service {
         &self,
         shard: ReadTarget,
         operation: &Operation,
-        revision: u64,
+        basis: Basis,
     ) -> Result<Reply, Failure> {
         let rows = match shard {
             ReadTarget::Registry => self.registry_lease.registry().await?,
             ReadTarget::Bucket(bucket) => self.proposer.read(self.proposer.shard(bucket)).await?,
         };
-        self.read_rows(shard, rows, operation, revision).await
+        self.read_rows(shard, rows, operation, basis).await
     }
 
     /// Reads rows that are known to be current.
@@ -445,11 +432,11 @@ impl Service {
         shard: ReadTarget,
         rows: &Shard,
         operation: &Operation,
-        revision: u64,
+        basis: Basis,
     ) -> Result<Reply, Failure> {
         if !self.proposer.is_alone() {
             // Checked again, because confirming leadership took time.
-            self.admit(revision)?;
+            self.admit(basis)?;
         }
         if let Operation::GetLastChange { bucket } = *operation
             && let Some(at_ms) = self
@@ -466,7 +453,7 @@ impl Service {
                         .await;
                 // Checked again, because the listing may be newer than the revision that the caller
                 // was checked against.
-                self.admit(revision)?;
+                self.admit(basis)?;
                 listed
             }
             false => metadata_raft::read(rows, operation).map_err(metadata_raft::Error::from),
@@ -500,7 +487,7 @@ impl Service {
         bucket: BucketId,
         change: Change,
         allowance: Option<Allowance>,
-        revision: u64,
+        basis: Basis,
         guard: BlockGuard,
     ) -> Result<Reply, Failure> {
         let group = self.proposer.shard(bucket);
@@ -510,7 +497,7 @@ impl Service {
         let _admitted = self.registry_lease.admit().await;
         // Checked again, because the revision may have changed while this write waited for its
         // admission.
-        self.admit(revision)?;
+        self.admit(basis)?;
         let blocks = metadata_state::new_blocks(&change);
         if blocks.is_empty() {
             let change = AnyChange::from(change).metered(allowance);
@@ -528,7 +515,7 @@ impl Service {
         let (entry, recently_swept) = self.fence.enter(blocks, now_ms).await;
         self.check_blocks_exist(&recently_swept).await?;
         // Checked at the last moment, because the previous steps took time.
-        self.check_lease(revision)?;
+        self.check_lease(basis)?;
         if !self.is_alone() {
             // In a cluster, the local fence is no longer enough.
             let why = "this node has just joined a cluster; try again";
@@ -543,10 +530,10 @@ impl Service {
     }
 
     /// Commits a change of the registry.
-    async fn register(&self, change: AnyChange, revision: u64) -> Result<Reply, Failure> {
+    async fn register(&self, change: AnyChange, basis: Basis) -> Result<Reply, Failure> {
         let proposed = async {
             let _admitted = self.registry_lease.admit().await;
-            self.admit(revision)?;
+            self.admit(basis)?;
             let registry = self.proposer.registry();
             self.proposer.propose_locally(registry, change).await
         };
@@ -623,27 +610,10 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::ListSiteLogins { .. }
         | Operation::LookUp { .. }
         | Operation::ListBuckets { .. } => Some(ReadTarget::Registry),
-        Operation::GetObject { bucket, .. }
-        | Operation::GetPart { bucket, .. }
-        | Operation::GetVersioning { bucket }
-        | Operation::GetNotification { bucket }
-        | Operation::GetUsage { bucket }
-        | Operation::GetUploadUsage { bucket }
-        | Operation::GetLastChange { bucket }
-        | Operation::GetOrigins { bucket, .. }
-        | Operation::ListVersions { bucket, .. }
-        | Operation::ListObjectParts { bucket, .. }
-        | Operation::ListObjects { bucket, .. }
-        | Operation::GetUpload { bucket, .. }
-        | Operation::ListUploads { bucket, .. }
-        | Operation::ListUploadEntries { bucket, .. }
-        | Operation::ListParts { bucket, .. }
-        | Operation::Snapshots { bucket }
-        | Operation::SnapshotVersions { bucket, .. }
-        | Operation::SnapshotKeys { bucket, .. }
-        | Operation::ReadJournal { bucket, .. }
-        | Operation::SnapshotParts { bucket, .. } => Some(ReadTarget::Bucket(*bucket)),
-        _ => None,
+        Operation::Change(_)
+        | Operation::RevertBucket { .. }
+        | Operation::ListLockedVersions { .. } => None,
+        other => other.bucket().map(ReadTarget::Bucket),
     }
 }
 

@@ -59,7 +59,7 @@ impl Service {
             self.proposer.shard(bucket).rows(),
             ReadTarget::Bucket(bucket),
         );
-        let read = self.read_rows(target, rows, &call.operation, call.revision);
+        let read = self.read_rows(target, rows, &call.operation, self.basis_of(call).ok()?);
         match read.await.map_err(MetadataError::from) {
             Err(MetadataError::Unavailable(_) | MetadataError::Refused(_)) => None,
             outcome => {

@@ -31,6 +31,7 @@ mod recovery;
 mod releases;
 mod rights;
 mod self_service;
+mod series_of_changes;
 mod sweeps;
 mod traffic;
 mod voters;
@@ -61,6 +62,8 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, LocalSet};
 use tokio::time::Instant;
 
+const DISTANCE_MS: u64 = 40;
+
 /// The network between the nodes.
 pub(crate) struct Net {
     rng: RefCell<TestRng>,
@@ -68,6 +71,8 @@ pub(crate) struct Net {
     from_ms: Cell<u64>,
     /// The maximum delay of a message, in milliseconds.
     to_ms: Cell<u64>,
+    /// A node whose messages take [`DISTANCE_MS`] longer in both directions.
+    distant: RefCell<Option<String>>,
     downlink: catch_up::Downlink,
     /// The rate of calls whose connection fails before or after delivery, per thousand.
     lost: Cell<u64>,
@@ -103,7 +108,12 @@ impl Net {
 
     async fn transmit(&self, from: &str, to: &str) {
         let (from_ms, to_ms) = (self.from_ms.get(), self.to_ms.get());
-        let ms = from_ms + self.roll(to_ms - from_ms + 1);
+        let is_distant = self
+            .distant
+            .borrow()
+            .as_deref()
+            .is_some_and(|one| [from, to].contains(&one));
+        let ms = from_ms + self.roll(to_ms - from_ms + 1) + u64::from(is_distant) * DISTANCE_MS;
         tokio::time::sleep(Duration::from_millis(ms)).await;
         if self.cut.borrow().contains(&(from.into(), to.into())) {
             // The message is lost, and the sender gets no error.
@@ -250,6 +260,7 @@ impl World {
                     rng: RefCell::new(TestRng(seed)),
                     from_ms: Cell::new(1),
                     to_ms: Cell::new(3),
+                    distant: RefCell::default(),
                     downlink: Default::default(),
                     lost: Cell::new(0),
                     duplicated: Cell::new(0),

@@ -17,13 +17,13 @@ pub(super) fn new_key(id: &str) -> Operation {
     })
 }
 
-fn drop_key(id: &str) -> Operation {
+pub(super) fn drop_key(id: &str) -> Operation {
     Operation::Change(Change::DeleteKey {
         access_key: id.into(),
     })
 }
 
-fn authorize(id: &str) -> Operation {
+pub(super) fn authorize(id: &str) -> Operation {
     Operation::Authorize {
         access_key: Some(id.into()),
         bucket: None,

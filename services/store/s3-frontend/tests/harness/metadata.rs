@@ -158,7 +158,8 @@ impl MetadataState {
 
     pub fn answer(&mut self, call: Call) -> Answer {
         *self.calls.entry(kind(&call.operation)).or_default() += 1;
-        let stale = call.revision != 0 && call.revision != self.revision;
+        let revision = call.revision & !Call::ONE_BUCKET;
+        let stale = revision != 0 && revision != self.revision;
         let result = if stale {
             Err(MetadataError::Stale)
         } else {

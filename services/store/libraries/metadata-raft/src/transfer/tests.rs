@@ -32,7 +32,9 @@ fn write(shard: &Shard, numbers: impl Iterator<Item = u64>, byte: Option<u8>) {
         value: byte.map(|byte| vec![byte; 200].into()),
     });
     let entry = log_id(shard.applied_index() + 1);
-    shard.store_applied(writes.collect(), entry, None).unwrap();
+    shard
+        .store_applied(writes.collect(), metadata_state::Affected::All, entry, None)
+        .unwrap();
 }
 
 /// Runs a new transfer for at most `steps_max` steps, and returns the bytes sent.

@@ -24,6 +24,7 @@ mod policy_listing;
 mod quotas;
 mod registry;
 mod renames;
+mod revisions;
 mod roster;
 mod schedule;
 mod sequences;

@@ -2,7 +2,9 @@
 //! shard may have resumed from a different point in time.
 
 use super::Buckets;
+use super::creation::BATCH_MAX;
 use crate::error::unavailable;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use metadata_state::AnyChange;
 use protocol::block::HashKey;
 use protocol::metadata::{BucketId, MetadataError, Versioning};
@@ -13,7 +15,7 @@ impl Buckets {
     /// Recreates registered buckets that are missing from their shards, and registers non-empty
     /// buckets that are missing from the registry. This node must lead shard 0. Idempotent.
     pub(crate) async fn reconcile_with_registry(&self) -> Result<(), MetadataError> {
-        let _guard = self.lock.lock().await;
+        let _guard = self.lock.write().await;
         let registry = self.proposer.read(self.proposer.registry()).await?;
         let next = metadata_state::next_bucket(registry).map_err(unavailable)?;
         let registered = registry.spawn_read(|rows| {
@@ -27,7 +29,7 @@ impl Buckets {
             let buckets = self.list_buckets(group).await?.into_iter();
             stored.extend(buckets.map(|one| (one.bucket.0, one)));
         }
-        for (id, name, versioned) in registered {
+        let recreate = async |(id, name, versioned): (BucketId, String, bool)| {
             let row = stored.get(&id.0);
             let shard = self.proposer.shard(id);
             if row.is_none() {
@@ -43,7 +45,10 @@ impl Buckets {
                 };
                 self.proposer.propose(shard, enable).await?;
             }
-        }
+            Ok::<_, MetadataError>(())
+        };
+        let recreated = stream::iter(registered).map(recreate);
+        recreated.buffered(BATCH_MAX).try_collect::<()>().await?;
         // In ascending order, because the registry accepts only increasing bucket IDs.
         for bucket in stored.split_off(&next.0).into_values() {
             let shard = self.proposer.shard(bucket.bucket);
