@@ -30,6 +30,8 @@ pub struct Request<'a> {
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: &'a [u8],
+    /// A key with the secret of [`CREDENTIALS`] that signs in their place.
+    pub access_key: Option<&'a str>,
 }
 
 /// A complete response.
@@ -45,6 +47,15 @@ pub struct Response {
 }
 
 impl Response {
+    /// Whether it is an error that a fault explains, and that a retry can end.
+    pub fn is_temporary(&self) -> bool {
+        let code = self.elements("Code").concat();
+        matches!(
+            (self.status, code.as_str()),
+            (503 | 507, _) | (409, "OperationAborted") | (403, "RequestTimeTooSkewed")
+        )
+    }
+
     /// The contents of all XML elements with this name.
     pub fn elements(&self, name: &str) -> Vec<String> {
         let (text, open) = (String::from_utf8_lossy(&self.body), format!("<{name}>"));
@@ -111,8 +122,12 @@ fn signed_head(node: &'static Node, request: &Request<'_>) -> String {
     };
     // With the node's clock, so that requests are accepted after it has jumped.
     let now_s = world().enter(node, "client", runtime::unix_ms) / 1_000;
+    let credentials = Credentials {
+        access_key: request.access_key.unwrap_or(CREDENTIALS.access_key),
+        ..CREDENTIALS
+    };
     let signature =
-        sign_request(&CREDENTIALS, &view, PayloadHash::Unsigned, now_s).expect("a valid target");
+        sign_request(&credentials, &view, PayloadHash::Unsigned, now_s).expect("a valid target");
     headers.extend(signature.headers.map(|(name, value)| (name.into(), value)));
     let headers = String::from_iter(
         headers

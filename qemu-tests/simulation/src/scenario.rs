@@ -1,6 +1,7 @@
 //! The steps of one run.
 
 use crate::application::Application;
+use crate::workload::registry::Changes;
 use crate::workload::uploads::Uploads;
 use crate::world::{World, fail, world};
 use crate::{absence, checks, faults, setup, status, sys, traffic, workload};
@@ -70,7 +71,12 @@ async fn steps() {
     let status = status::Oracle::start();
     setup::create_cluster().await;
     let (application, uploads) = (Application::install().await, Uploads::prepare().await);
+    let changes = Changes::prepare().await;
     let mut clients = workload::start();
+    if let Some(changes) = changes {
+        clients.repeat(async move || changes.grant_and_revoke().await);
+        clients.repeat(async move || changes.run_series().await);
+    }
     if let Some(application) = application {
         clients.repeat(async move || application.disturb().await);
         clients.repeat(async move || application.take_snapshot().await);
@@ -87,6 +93,9 @@ async fn steps() {
     }
     if let Some(uploads) = uploads {
         uploads.check().await;
+    }
+    if let Some(changes) = changes {
+        changes.check().await;
     }
     checks::check_healing().await;
     absence::check().await;

@@ -2,6 +2,7 @@
 
 mod archive;
 mod client;
+pub mod registry;
 pub mod uploads;
 
 pub use archive::{ARCHIVE_KEYS_MAX, archive_object};

@@ -157,9 +157,9 @@ async fn send(
     let code = response.elements("Code").concat();
     let text = format!("{text}: {} {code}", response.status);
     event!("{text}");
-    match (response.status, code.as_str()) {
-        (status, _) if expected.contains(&status) => Ok(response),
-        (503 | 507, _) | (409, "OperationAborted") | (403, "RequestTimeTooSkewed") => Err(text),
+    match response.status {
+        status if expected.contains(&status) => Ok(response),
+        _ if response.is_temporary() => Err(text),
         _ => fail("only expected responses", text),
     }
 }
