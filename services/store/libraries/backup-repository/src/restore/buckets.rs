@@ -14,6 +14,7 @@ use protocol::metadata::request::{
 };
 use protocol::metadata::{Bucket, MetadataError, Quota, Rights, Versioning};
 use s3_wire::policy::{Policy, PolicyOwner, rename_bucket};
+use std::cell::RefCell;
 use std::collections::HashMap;
 
 /// The bucket settings that grant access.
@@ -81,7 +82,7 @@ impl Restore<'_> {
 
     /// Whether `apply` has created this bucket, which therefore gets its missing settings.
     async fn is_prepared_for(&self, known: &Bucket, copy: &BucketCopy) -> Result<bool> {
-        Ok(self.result.applications.is_some()
+        Ok(self.applications.is_some()
             && known.owner.is_empty()
             && copy.bucket.owning_user().is_none()
             // The password returns before the objects do.
@@ -95,7 +96,7 @@ impl Restore<'_> {
         name: &str,
         existing: &HashMap<String, Bucket>,
         progress: &Progress<'_>,
-        rights: &mut RightsByKey,
+        rights: &RefCell<RightsByKey>,
     ) -> Result<Option<Destination<'a>>> {
         let mut bucket = Bucket {
             name: name.into(),
@@ -110,7 +111,7 @@ impl Restore<'_> {
             }
             None => true,
         };
-        if !rights.contains_key(&bucket.owner) {
+        if !rights.borrow().contains_key(&bucket.owner) {
             bucket.owner.clear();
         }
         let found = match existing.get(name) {
@@ -172,7 +173,13 @@ impl Restore<'_> {
             true => bucket,
             false => match self.node.try_get(create).await? {
                 Ok(bucket) => bucket,
-                Err(MetadataError::BucketExists { .. }) => return Ok(None),
+                // An earlier attempt whose reply was lost may have created it.
+                Err(MetadataError::BucketExists { .. }) => {
+                    match self.node.bucket(&bucket.name).await? {
+                        Some(found) if found.hash_key == bucket.hash_key => found,
+                        _ => return Ok(None),
+                    }
+                }
                 Err(error) => return Err(with_context(format!("cannot {description}"))(error)),
             },
         };
@@ -181,11 +188,11 @@ impl Restore<'_> {
     }
 
     /// Revokes the rights that the owner gets on bucket creation; rights come from the backup.
-    async fn reset_owner(&self, bucket: &Bucket, rights: &mut RightsByKey) -> Result<()> {
-        let Some(rights) = rights.get_mut(&bucket.owner) else {
-            return Ok(());
+    async fn reset_owner(&self, bucket: &Bucket, rights: &RefCell<RightsByKey>) -> Result<()> {
+        match rights.borrow_mut().get_mut(&bucket.owner) {
+            Some(rights) => rights.remove(&bucket.name),
+            None => return Ok(()),
         };
-        rights.remove(&bucket.name);
         if !self.is_dry_run {
             let change = SetRights {
                 access_key: bucket.owner.clone(),

@@ -14,7 +14,9 @@ use protocol::metadata::{
 use protocol::site_login::SiteLogin;
 use s3_wire::acl::{self, AccessList, BucketAcl};
 use s3_wire::policy::rename_users;
+use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
+use tokio::sync::Mutex;
 
 /// What the node has under the name of a saved user or group.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,13 +32,13 @@ type Names = HashMap<String, String>;
 pub(super) struct Identities<'a> {
     node: &'a Node,
     saved: Names,
-    present: Names,
+    present: RefCell<Names>,
     /// The missing users whom this restore is going to create.
     expected: HashSet<String>,
     /// The backup's entries below [`FIRST_USER_PREFIX`].
     saved_first: Names,
     /// The users whom plain names mean in the node's ACLs, as far as they have been looked up.
-    present_first: HashMap<String, Vec<u8>>,
+    present_first: Mutex<HashMap<String, Vec<u8>>>,
     /// The saved groups, with the times of their creation.
     groups: HashMap<String, (Presence, u64)>,
     /// Whether the node's groups stand for the saved ones of the same names.
@@ -76,10 +78,10 @@ impl<'a> Identities<'a> {
         Ok(Self {
             node,
             saved,
-            present,
+            present: RefCell::new(present),
             expected,
             saved_first: saved_first.collect(),
-            present_first: HashMap::new(),
+            present_first: Mutex::default(),
             groups: match_groups(node, backup).await?,
             has_adopted_groups: false,
         })
@@ -91,7 +93,7 @@ impl<'a> Identities<'a> {
                 .groups
                 .get(name)
                 .map_or(Presence::Missing, |group| group.0),
-            Grantee::User(name) => match self.present.get(name) {
+            Grantee::User(name) => match self.present.borrow().get(name) {
                 None => Presence::Missing,
                 present if present == self.saved.get(name) => Presence::Same,
                 Some(_) => Presence::Namesake,
@@ -120,19 +122,20 @@ impl<'a> Identities<'a> {
     }
 
     /// Records that the node now has a saved user.
-    pub(super) fn add_user(&mut self, user: &User) {
+    pub(super) fn add_user(&self, user: &User) {
         self.present
+            .borrow_mut()
             .insert(user.name.clone(), user.qualified_name());
     }
 
     /// The plain name, if the node has the user with this qualified name.
     pub(super) fn current_name(&self, qualified: &str) -> Option<String> {
         let name = unqualified(qualified);
-        (self.present.get(name)? == qualified).then(|| name.into())
+        (self.present.borrow().get(name)? == qualified).then(|| name.into())
     }
 
     /// Translates a saved setting of a bucket.
-    pub(super) async fn setting(&mut self, kind: SettingKind, document: &[u8]) -> Result<Vec<u8>> {
+    pub(super) async fn setting(&self, kind: SettingKind, document: &[u8]) -> Result<Vec<u8>> {
         let text = String::from_utf8_lossy(document);
         if kind == SettingKind::Policy {
             return Ok(rename_users(&text, |name| self.policy_name(name)).into());
@@ -169,7 +172,7 @@ impl<'a> Identities<'a> {
     }
 
     /// Translates the ACL of a saved object.
-    pub(super) async fn version(&mut self, version: &mut StoredVersion) -> Result<()> {
+    pub(super) async fn version(&self, version: &mut StoredVersion) -> Result<()> {
         for (name, value) in version
             .object
             .iter_mut()
@@ -191,7 +194,7 @@ impl<'a> Identities<'a> {
             return self.current_name(name);
         }
         let is_same =
-            self.saved.get(name) == self.present.get(name) || self.expected.contains(name);
+            self.saved.get(name) == self.present.borrow().get(name) || self.expected.contains(name);
         (!is_same).then(|| self.saved_name(name))
     }
 
@@ -201,7 +204,7 @@ impl<'a> Identities<'a> {
         saved.unwrap_or_else(|| format!("{name}{ID_SEPARATOR}unknown"))
     }
 
-    async fn access_list(&mut self, list: &mut AccessList) -> Result<()> {
+    async fn access_list(&self, list: &mut AccessList) -> Result<()> {
         list.owner = self.acl_id(&list.owner).await?;
         for grant in &mut list.grants {
             if let acl::Grantee::Account(id) = &mut grant.grantee {
@@ -221,7 +224,7 @@ impl<'a> Identities<'a> {
     }
 
     /// The node's form of an ID in a saved ACL.
-    async fn acl_id(&mut self, id: &str) -> Result<String> {
+    async fn acl_id(&self, id: &str) -> Result<String> {
         let Some(stored) = user_of_id(id) else {
             return Ok(id.into());
         };
@@ -231,11 +234,11 @@ impl<'a> Identities<'a> {
             Some(first) => first.clone(),
             None => self.saved_name(name),
         };
-        if !self.present_first.contains_key(name) {
-            let first = self.first_user(&qualified).await?;
-            self.present_first.insert(name.into(), first);
+        let mut present_first = self.present_first.lock().await;
+        if !present_first.contains_key(name) {
+            present_first.insert(name.into(), self.first_user(&qualified).await?);
         }
-        let first = self.present_first.get(name).map(Vec::as_slice);
+        let first = present_first.get(name).map(Vec::as_slice);
         Ok(user_id(acl_name(&qualified, first)))
     }
 
@@ -245,7 +248,7 @@ impl<'a> Identities<'a> {
         if let Some(entry) = self.node.vault_entry(&name).await? {
             return Ok(entry.value);
         }
-        if let Some(current) = self.present.get(unqualified(qualified)) {
+        if let Some(current) = self.present.borrow().get(unqualified(qualified)) {
             return Ok(current.clone().into());
         }
         let entry = VaultEntry {

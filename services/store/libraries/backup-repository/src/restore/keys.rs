@@ -10,7 +10,7 @@ use protocol::metadata::identity::FIRST_USER_PREFIX;
 use protocol::metadata::request::{
     self, CreateKey, GetKeyPolicy, KmsKeys, RestoreKmsKey, SetKeyPolicy, SetRights,
 };
-use protocol::metadata::{KmsKey, Rights, VaultEntry};
+use protocol::metadata::{AccessKey, KmsKey, Rights, VaultEntry};
 use std::collections::{HashMap, HashSet};
 
 /// Maps each access key on the node to its per-bucket rights.
@@ -86,11 +86,10 @@ impl Restore<'_> {
                 name: copy.name.clone(),
             });
             let found = self.node.look_up(reads, |entry| entry.is_some()).await?;
-            for (copy, exists) in page.iter().zip(found) {
-                if exists != Some(true) {
-                    self.add_vault_entry(copy).await?;
-                }
-            }
+            let found = page.iter().zip(found);
+            let missing =
+                found.filter_map(|(copy, exists)| (exists != Some(true)).then_some(*copy));
+            self.for_each(missing, Self::add_vault_entry).await?;
         }
         Ok(())
     }
@@ -135,33 +134,54 @@ impl Restore<'_> {
         }
         let users = crate::users::list(self.node).await?;
         names.extend(users.into_iter().map(|user| user.name));
-        for copy in copies {
-            let mut key = copy.key.clone();
-            let access_key = key.access_key.clone();
-            if !known.contains_key(&access_key) {
-                while !names.insert(key.name.clone()) {
-                    key.name.push_str("-restored");
-                }
-                let kind = if key.root { "root key" } else { "access key" };
-                let description =
-                    step!("create the {kind} {access_key} ({:?})", key.name).with_variant(kind);
-                if !self.with_keys && functions_key != Some(&access_key) {
-                    self.result.withheld.push(description);
-                    continue;
-                }
-                self.apply(description, CreateKey { key }).await?;
-                known.insert(access_key.clone(), HashMap::new());
-            } else if !unfinished.contains(&access_key) || self.has_policy(&access_key).await? {
-                continue;
+        let copies = copies.iter().map(|copy| {
+            let mut missing =
+                Some(copy.key.clone()).filter(|key| !known.contains_key(&key.access_key));
+            while let Some(key) = &mut missing
+                && !names.insert(key.name.clone())
+            {
+                key.name.push_str("-restored");
             }
-            if let Some(policy) = &copy.policy {
+            (*copy, missing)
+        });
+        let created = self.for_each(copies, async |restore, (copy, missing)| {
+            let access_key = &copy.key.access_key;
+            let (is_new, needs_policy) = match missing {
+                Some(key) => {
+                    let is_created = restore.create_key(key, functions_key).await?;
+                    (is_created, is_created)
+                }
+                None => (
+                    false,
+                    unfinished.contains(access_key) && !restore.has_policy(access_key).await?,
+                ),
+            };
+            if let Some(policy) = copy.policy.as_ref().filter(|_| needs_policy) {
                 let description = step!("set the policy of the key {access_key}");
-                let policy = Some(String::from_utf8_lossy(policy).into_owned());
-                self.apply(description, SetKeyPolicy { access_key, policy })
-                    .await?;
+                let change = SetKeyPolicy {
+                    access_key: access_key.clone(),
+                    policy: Some(String::from_utf8_lossy(policy).into_owned()),
+                };
+                restore.apply(description, change).await?;
             }
-        }
+            Ok(is_new.then(|| (access_key.clone(), HashMap::new())))
+        });
+        let created = created.await?;
+        known.extend(created.into_iter().flatten());
         Ok(known)
+    }
+
+    /// Returns false if the key is withheld.
+    async fn create_key(&mut self, key: AccessKey, functions_key: Option<&str>) -> Result<bool> {
+        let kind = if key.root { "root key" } else { "access key" };
+        let description =
+            step!("create the {kind} {} ({:?})", key.access_key, key.name).with_variant(kind);
+        if !self.with_keys && functions_key != Some(&key.access_key) {
+            self.result.withheld.push(description);
+            return Ok(false);
+        }
+        self.apply(description, CreateKey { key }).await?;
+        Ok(true)
     }
 
     async fn has_policy(&self, access_key: &str) -> Result<bool> {
@@ -179,6 +199,7 @@ impl Restore<'_> {
     ) -> Result<()> {
         let names = destinations.iter().map(|one| (&one.copy.bucket.name, one));
         let names: HashMap<_, _> = names.collect();
+        let mut changes = Vec::new();
         for KeyCopy { key, rights, .. } in copies {
             let known = known.get(&key.access_key);
             for (bucket, saved) in rights {
@@ -210,9 +231,10 @@ impl Restore<'_> {
                     bucket: bucket.clone(),
                     rights,
                 };
-                self.apply(description, change).await?;
+                changes.push((description, change));
             }
         }
-        Ok(())
+        let apply = async |restore: &mut Self, (step, change)| restore.apply(step, change).await;
+        self.for_each(changes, apply).await.map(drop)
     }
 }

@@ -1,13 +1,14 @@
 //! Restores the versions that are missing from a bucket.
 
 use super::repair::{LostBlocks, find_lost};
+use super::source::Source;
 use super::summary::step;
 use super::{Destination, Restore, RestoreResult};
 use crate::node::Node;
 use crate::records::{Loss, VersionCopy};
-use crate::repository::Repository;
 use crate::{Result, with_context};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::TryStreamExt;
+use futures_util::stream::FuturesUnordered;
 use protocol::block::BlockRef;
 use protocol::metadata::request::{
     AbortUpload, CreateUpload, DropSnapshot, GetVersioning, PutPart, RestoreVersion, TakeSnapshot,
@@ -17,11 +18,7 @@ use protocol::metadata::{
 };
 use protocol::text::count;
 use protocol::volumes::{STAGED_PREFIX, application_of};
-use std::cell::RefCell;
 use std::collections::HashMap;
-
-/// The number of versions that are restored at the same time. Their writes share fsyncs.
-pub(super) const CONCURRENCY: usize = 16;
 
 /// The outcome for one version.
 enum Outcome {
@@ -53,7 +50,7 @@ impl Restore<'_> {
     /// Repairs the versions that have lost blocks. `adds_missing`: also restores absent versions.
     pub(super) async fn objects(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         destination: &Destination<'_>,
         adds_missing: bool,
     ) -> Result<()> {
@@ -66,10 +63,10 @@ impl Restore<'_> {
             ),
         };
         // A missing delete marker implies a deliberate removal only in the original bucket.
-        let is_source = bucket.hash_key == copy.bucket.hash_key;
+        let is_original = bucket.hash_key == copy.bucket.hash_key;
         let (mut last_key, mut superseded, mut removed_markers) = (None, 0, 0);
         for chunk in &copy.chunks {
-            let Some(versions) = VersionCopy::read_chunk(repository, chunk)? else {
+            let Some(versions) = VersionCopy::read_chunk(&mut source.repository(), chunk)? else {
                 self.result
                     .lost
                     .push(Loss::missing_chunk(&bucket.name, last_key.as_deref()));
@@ -91,7 +88,7 @@ impl Restore<'_> {
                         Some(lost) => damaged.push((copy, lost)),
                         None => self.result.kept += 1,
                     }
-                } else if object.is_none() && known.is_some() && is_source {
+                } else if object.is_none() && known.is_some() && is_original {
                     removed_markers += 1;
                 } else if adds_missing {
                     missing.push(copy);
@@ -100,8 +97,8 @@ impl Restore<'_> {
             for copy in missing.iter_mut().filter(|_| !self.is_dry_run) {
                 self.identities.version(&mut copy.version).await?;
             }
-            self.copier().versions(repository, bucket, missing).await?;
-            self.repair(repository, bucket, &damaged).await?;
+            self.copier().versions(source, bucket, missing).await?;
+            self.repair(source, bucket, &damaged).await?;
         }
         let (name, notes) = (&bucket.name, &mut self.result.notes);
         if !inventory.damaged.is_empty() {
@@ -144,13 +141,13 @@ pub(super) struct Copier<'a> {
 impl Copier<'_> {
     pub(super) async fn versions(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         bucket: &Bucket,
         versions: Vec<VersionCopy>,
     ) -> Result<()> {
         let mut complete = Vec::new();
         for copy in versions {
-            if copy.is_complete(repository)? {
+            if copy.is_complete(&mut source.repository())? {
                 complete.push(copy);
             } else {
                 let loss = Loss::missing_data(&bucket.name, &copy.version);
@@ -169,11 +166,15 @@ impl Copier<'_> {
         }
         let writer = Writer {
             node: self.node,
-            repository: RefCell::new(repository),
+            source,
             bucket,
         };
-        let outcomes = stream::iter(complete).map(|copy| writer.version(copy));
-        let mut outcomes = outcomes.buffer_unordered(CONCURRENCY);
+        let outcomes = complete.into_iter().map(async |copy| {
+            let _turn = source.turn(&copy.version).await;
+            // Boxed, so that the versions that wait need little memory.
+            Box::pin(writer.version(copy)).await
+        });
+        let mut outcomes = FuturesUnordered::from_iter(outcomes);
         while let Some(outcome) = outcomes.try_next().await? {
             match outcome {
                 Outcome::Restored => self.result.versions += 1,
@@ -186,13 +187,13 @@ impl Copier<'_> {
 }
 
 /// Writes versions into a bucket.
-struct Writer<'a> {
+struct Writer<'a, 'b> {
     node: &'a Node,
-    repository: RefCell<&'a mut Repository>,
+    source: &'a Source<'b>,
     bucket: &'a Bucket,
 }
 
-impl Writer<'_> {
+impl Writer<'_, '_> {
     async fn version(&self, VersionCopy { mut version, parts }: VersionCopy) -> Result<Outcome> {
         let (bucket, name, key) = (self.bucket.id, &self.bucket.name, version.key.clone());
         let (mut pinned, mut started) = (Vec::new(), None);
@@ -284,7 +285,7 @@ impl Writer<'_> {
         pinned: &mut Vec<BlockRef>,
     ) -> Result<WriteResult> {
         for block in blocks {
-            let Some(bytes) = self.repository.borrow_mut().find(&block.id.0)? else {
+            let Some(bytes) = self.source.repository().find(&block.id.0)? else {
                 return Ok(Err(WriteError::Damage));
             };
             *block = self.node.write_block(self.bucket.hash_key, bytes).await?;

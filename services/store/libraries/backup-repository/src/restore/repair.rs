@@ -2,15 +2,13 @@
 //! not change, because a block's name depends only on its content.
 
 use super::Restore;
+use super::source::Source;
 use super::summary::step;
 use crate::Result;
-use crate::node::Node;
+use crate::node::{Node, concurrently};
 use crate::records::{Loss, VersionCopy};
-use crate::repository::Repository;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::block::BlockRef;
 use protocol::metadata::{Bucket, Content, Snapshot, StoredVersion};
-use std::cell::RefCell;
 
 const CHANGED: &str = "it is unreadable, and has changed since the backup; if its disk or node will not return, delete it and restore again to get the earlier content";
 const STILL_UNREADABLE: &str =
@@ -57,19 +55,20 @@ impl Restore<'_> {
     /// Each entry of `damaged` has the backup's copy of a version, and what the bucket has lost.
     pub(super) async fn repair(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         bucket: &Bucket,
         damaged: &[(VersionCopy, LostBlocks)],
     ) -> Result<()> {
         let repairer = Repairer {
             node: self.node,
-            repository: RefCell::new(repository),
+            source,
             bucket,
             is_dry_run: self.is_dry_run,
         };
-        let outcomes = stream::iter(damaged).map(|(copy, lost)| repairer.version(copy, lost));
-        let outcomes = outcomes.buffered(super::objects::CONCURRENCY);
-        let outcomes: Vec<Outcome> = outcomes.try_collect().await?;
+        let repairs = damaged
+            .iter()
+            .map(|(copy, lost)| repairer.version(copy, lost));
+        let outcomes = concurrently(repairs).await?;
         for ((copy, _), outcome) in damaged.iter().zip(outcomes) {
             match outcome {
                 Outcome::Readable => self.result.kept += 1,
@@ -87,15 +86,16 @@ impl Restore<'_> {
     }
 }
 
-struct Repairer<'a> {
+struct Repairer<'a, 'b> {
     node: &'a Node,
-    repository: RefCell<&'a mut Repository>,
+    source: &'a Source<'b>,
     bucket: &'a Bucket,
     is_dry_run: bool,
 }
 
-impl Repairer<'_> {
+impl Repairer<'_, '_> {
     async fn version(&self, copy: &VersionCopy, lost: &[(usize, BlockRef)]) -> Result<Outcome> {
+        let _turn = self.source.turn(&copy.version).await;
         let (name, key) = (&self.bucket.name, self.bucket.hash_key);
         let loss = |reason: &str| Outcome::Lost(Loss::for_version(name, &copy.version, reason));
         // Blocks are paired by position, because a restored bucket has other names for them.
@@ -108,7 +108,7 @@ impl Repairer<'_> {
             let Some(saved) = saved.get(*position) else {
                 return Ok(loss(CHANGED));
             };
-            let Some(bytes) = self.repository.borrow_mut().find(&saved.id.0)? else {
+            let Some(bytes) = self.source.repository().find(&saved.id.0)? else {
                 return Ok(Outcome::Lost(Loss::missing_data(name, &copy.version)));
             };
             if *blake3::keyed_hash(&key.0, &bytes).as_bytes() != block.id.0 {

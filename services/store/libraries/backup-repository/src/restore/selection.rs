@@ -1,6 +1,7 @@
 //! The objects of one application in a backup, which are usable only as a whole.
 
 use super::objects::Copier;
+use super::source::Source;
 use crate::Result;
 use crate::objects::Etags;
 use crate::records::{BucketCopy, Loss, VersionCopy};
@@ -60,13 +61,14 @@ impl Copier<'_> {
     /// Writes the selected objects below `prefix`, except those whose new keys `skips` accepts.
     pub(super) async fn selection(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         selection: &Selection,
         (bucket, prefix): (&Bucket, &str),
         skips: impl Fn(&str) -> bool,
     ) -> Result<()> {
         for chunk in &selection.chunks {
-            let Some(mut versions) = VersionCopy::read_chunk(repository, chunk)? else {
+            let Some(mut versions) = VersionCopy::read_chunk(&mut source.repository(), chunk)?
+            else {
                 let loss = Loss::in_bucket(&bucket.name, "a list of objects is lost");
                 self.result.lost.push(loss);
                 continue;
@@ -80,7 +82,7 @@ impl Copier<'_> {
                     .is_some_and(|one| Some(&one.etag) == etag)
                     && !skips(&version.key)
             });
-            self.versions(repository, bucket, versions).await?;
+            self.versions(source, bucket, versions).await?;
         }
         Ok(())
     }

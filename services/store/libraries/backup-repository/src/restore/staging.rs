@@ -4,6 +4,7 @@
 use super::RestoreResult;
 use super::objects::Copier;
 use super::selection::Selection;
+use super::source::Source;
 use super::volumes::{check_state, is_part_of_volume};
 use crate::files::{BACKUPS, decode, encode};
 use crate::node::{Node, unexpected};
@@ -234,7 +235,12 @@ impl Staging<'_> {
         };
         let skips = |key: &str| present.contains_key(key);
         copier
-            .selection(self.repository, saved, (bucket, STAGED_PREFIX), skips)
+            .selection(
+                &Source::new(self.repository),
+                saved,
+                (bucket, STAGED_PREFIX),
+                skips,
+            )
             .await?;
         self.repository.mark_damaged_files();
         let lost = [saved.lost.clone(), result.lost].concat();

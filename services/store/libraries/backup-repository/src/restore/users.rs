@@ -44,6 +44,7 @@ impl Restore<'_> {
         }
         // The IDs of the users and groups that the node has, or would have with --with-keys.
         let mut known = HashSet::new();
+        // One by one, because a rerun adds no members to an existing group.
         for name in &copies.groups {
             let group = Grantee::Group(name.clone());
             if self.identities.presence(&group) == Presence::Same
@@ -52,20 +53,21 @@ impl Restore<'_> {
                 known.insert(group.id());
             }
         }
-        for copy in &copies.users {
+        let users = self.for_each(&copies.users, async |restore, copy| {
             let id = user_id(&copy.user.name);
-            if is_needed(&id) && self.user(copy, &known).await? {
-                known.insert(id);
-            }
-        }
+            Ok((is_needed(&id) && restore.user(copy, &known).await?).then_some(id))
+        });
+        let users = users.await?;
+        known.extend(users.into_iter().flatten());
         if self.with_keys {
             self.reinstate_in_policies().await?;
         }
-        for destination in destinations {
-            self.shares(destination, shares_of(destination), &known)
-                .await?;
-        }
-        Ok(())
+        let shares = self.for_each(destinations, async |restore, destination| {
+            restore
+                .shares(destination, shares_of(destination), &known)
+                .await
+        });
+        shares.await.map(drop)
     }
 
     /// Applies a change that grants access, or withholds it unless `is_regained`. Returns false if
@@ -118,19 +120,22 @@ impl Restore<'_> {
         {
             return Ok(false);
         }
-        for UserBackup { user, .. } in &copies.users {
-            if user.groups.iter().any(|group| group == name)
-                && self.identities.presence(&Grantee::User(user.name.clone())) == Presence::Same
-            {
-                let add = SetMember {
-                    group: name.into(),
-                    user: user.name.clone(),
-                    is_member: true,
-                };
-                let description = step!("add the user {} to the group {name}", user.name);
-                self.grant(description, add, false).await?;
-            }
-        }
+        let identities = self.identities;
+        let users = copies.users.iter().map(|copy| &copy.user);
+        let members = users.filter(|user| {
+            user.groups.iter().any(|group| group == name)
+                && identities.presence(&Grantee::User(user.name.clone())) == Presence::Same
+        });
+        let added = self.for_each(members, async |restore, user| {
+            let add = SetMember {
+                group: name.into(),
+                user: user.name.clone(),
+                is_member: true,
+            };
+            let description = step!("add the user {} to the group {name}", user.name);
+            restore.grant(description, add, false).await
+        });
+        added.await?;
         Ok(true)
     }
 

@@ -1,10 +1,10 @@
 //! Restores a volume into its empty bucket. Adding objects to any other state would corrupt it.
 
 use super::selection::Selection;
+use super::source::Source;
 use super::{Destination, Restore};
 use crate::objects::Etags;
 use crate::records::{Backup, Loss, VersionCopy};
-use crate::repository::Repository;
 use crate::volumes::Application;
 use crate::{Arguments, Failure, Result};
 use protocol::volumes::{DATA_PREFIX, DEPLOYMENT_KEY, FILES_PREFIX, OWNER_KEY, application_of};
@@ -51,14 +51,18 @@ impl Restore<'_> {
     /// `is_chosen`: the operator has named this bucket, so leaving it as it is counts as a failure.
     pub(super) async fn volume(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         destination: &Destination<'_>,
         backup: &Backup,
         is_chosen: bool,
     ) -> Result<()> {
         let bucket = &destination.bucket;
         let name = application_of(&bucket.name).unwrap_or_default();
-        let saved = Selection::read(repository, destination.copy, is_part_of_volume)?;
+        let saved = Selection::read(
+            &mut source.repository(),
+            destination.copy,
+            is_part_of_volume,
+        )?;
         let mut present = match destination.is_new {
             true => Etags::new(),
             false => self.node.etags(bucket.id, "").await?,
@@ -72,12 +76,12 @@ impl Restore<'_> {
             .all(|(key, etag)| saved.etags.get(key) == Some(etag));
         let kept = self.result.kept;
         if !present.is_empty() {
-            self.objects(repository, destination, false).await?;
+            self.objects(source, destination, false).await?;
         }
         if is_subset && !was_opened && !is_complete {
             let application = Application::find(&backup.vault, name);
             return self
-                .fill_volume(repository, destination, application, saved, &present)
+                .fill_volume(source, destination, application, saved, &present)
                 .await;
         }
         if present != saved.etags {
@@ -96,7 +100,7 @@ impl Restore<'_> {
     /// Adds the objects that are not `present`, and then marks the volume as complete.
     async fn fill_volume(
         &mut self,
-        repository: &mut Repository,
+        source: &Source<'_>,
         Destination { bucket, .. }: &Destination<'_>,
         application: Option<Application<'_>>,
         mut saved: Selection,
@@ -114,7 +118,7 @@ impl Restore<'_> {
         }
         let skips = |key: &str| key == DEPLOYMENT_KEY || present.contains_key(key);
         self.copier()
-            .selection(repository, &saved, (bucket, ""), skips)
+            .selection(source, &saved, (bucket, ""), skips)
             .await?;
         if self.result.lost.len() > earlier_losses {
             self.result.notes.push(format!(
@@ -127,7 +131,7 @@ impl Restore<'_> {
             parts: Vec::new(),
         });
         self.copier()
-            .versions(repository, bucket, Vec::from_iter(last))
+            .versions(source, bucket, Vec::from_iter(last))
             .await?;
         if let Some(Application { record, .. }) = application {
             let has_definition = match self.node.vault_entry(&record.name).await? {
