@@ -43,6 +43,26 @@ def test_default_upload_does_not_starve_small_writes(mebibytes, mbit):
         assert homes[2].get("film") == body
 
 
+@pytest.mark.parametrize("count", [200, long(4_000)])
+def test_backup_fetches_each_small_block_once(count, tmp_path, report):
+    """Each home has half of the blocks."""
+    with Homes.of(2, copies=1) as homes, ThreadPoolExecutor(8) as pool:
+        node, size = homes[0], 20_000
+        node.put("0", bytes_of(size, 0))
+        list(pool.map(lambda number: node.put(str(number), bytes_of(size, number)), range(1, count)))
+        # A restart empties the cache of the uploaded blocks.
+        node.restart_service("block-store")
+        homes.fault_everywhere(delay=0.015)
+        homes.uplink(1, 10 * MBIT)
+        before, start = homes.traffic()["sent"][1], time.monotonic()
+        saved = node.run_json("backup", "create", tmp_path / "usb", within=TIMEOUT)
+        sent, seconds = homes.traffic()["sent"][1] - before, time.monotonic() - start
+        report(f"{sent / count / size:.2f} bytes sent per byte, in {seconds:.1f} s")
+        assert (saved["versions"], saved["unsaved"]) == (count, [])
+        assert 0.3 * count * size < sent < 0.75 * count * size
+        assert node.trousseau("backup", "check", tmp_path / "usb", within=TIMEOUT).returncode == 0
+
+
 def measure_upload(homes, client, store, count, size):
     """Uploads objects over lines of 20 Mbit/s, 30 ms apart. Prints their share of the uplink, and
     returns the bytes that have left the home per byte."""

@@ -389,9 +389,9 @@ class Home(Store):
 
         wait_until(lambda: text in status(), within, lambda: f"{text!r} is in {status()}")
 
-    def run_json(self, *args):
+    def run_json(self, *args, within=60):
         """Runs a command with --json; returns the parsed output, and fails if the command does."""
-        result = self.trousseau(*args, "--json")
+        result = self.trousseau(*args, "--json", within=within)
         assert result.returncode == 0, f"trousseau {' '.join(map(str, args))}: {result.stderr}"
         return json.loads(result.stdout)
 

@@ -4,6 +4,7 @@ mod baseline;
 mod chunks;
 mod objects;
 mod plan;
+mod read_ahead;
 mod source;
 
 use crate::node::{Node, OWN_ENTRIES, concurrently, unexpected};

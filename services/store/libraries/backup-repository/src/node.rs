@@ -354,29 +354,13 @@ impl Node {
     ) -> Result<std::result::Result<Vec<u8>, String>> {
         let mut reason = String::new();
         for recheck in [false, true, true] {
-            let call = BlockCall::Open {
-                block: *block,
-                next: None,
-                recheck,
-            };
-            let result = self.blocks.call(&call, &[]).await;
-            // The pipe of a file in memory must stay open during the read.
-            let (reply, mut descriptors) = result.map_err(with_context("block-store"))?;
-            let bytes = match (reply, descriptors.pop().map(File::from)) {
-                (Ok(BlockAnswer::Bytes(bytes)), _) => Ok(bytes),
-                (Ok(BlockAnswer::File { length }), Some(file)) => {
-                    read_exactly(file, length as usize).map_err(|error| error.to_string())
-                }
-                (Ok(_), _) => return Err(unexpected()),
-                (Err(error), _) => Err(error.to_string()),
-            };
-            match bytes {
-                Ok(bytes) if *blake3::keyed_hash(&key.0, &bytes).as_bytes() == block.id.0 => {
+            match self.try_read_block(key, block, recheck).await? {
+                Ok(bytes) => {
                     self.read_failures.set(0);
                     return Ok(Ok(bytes));
                 }
-                Ok(_) => reason = BlockError::Damaged.to_string(),
-                Err(error) => {
+                Err(None) => reason = BlockError::Damaged.to_string(),
+                Err(Some(error)) => {
                     reason = error;
                     if self.read_failures.get() < READ_FAILURES_MAX {
                         sleep(RETRY_DELAY).await;
@@ -392,6 +376,36 @@ impl Node {
             reason = MISSING.into();
         }
         Ok(Err(format!("block {:?}: {reason}", block.id)))
+    }
+
+    /// One attempt of [`Node::read_block`]. The inner error is `None` if the hash is wrong.
+    pub(crate) async fn try_read_block(
+        &self,
+        key: &HashKey,
+        block: &BlockRef,
+        recheck: bool,
+    ) -> Result<std::result::Result<Vec<u8>, Option<String>>> {
+        let call = BlockCall::Open {
+            block: *block,
+            next: None,
+            recheck,
+        };
+        let result = self.blocks.call(&call, &[]).await;
+        // The pipe of a file in memory must stay open during the read.
+        let (reply, mut descriptors) = result.map_err(with_context("block-store"))?;
+        let bytes = match (reply, descriptors.pop().map(File::from)) {
+            (Ok(BlockAnswer::Bytes(bytes)), _) => Ok(bytes),
+            (Ok(BlockAnswer::File { length }), Some(file)) => {
+                read_exactly(file, length as usize).map_err(|error| error.to_string())
+            }
+            (Ok(_), _) => return Err(unexpected()),
+            (Err(error), _) => Err(error.to_string()),
+        };
+        let is_intact =
+            |bytes: &Vec<u8>| *blake3::keyed_hash(&key.0, bytes).as_bytes() == block.id.0;
+        Ok(bytes
+            .map_err(Some)
+            .and_then(|bytes| Some(bytes).filter(is_intact).ok_or(None)))
     }
 
     /// Those of `blocks` that no reachable node has. Reads no contents.

@@ -3,9 +3,9 @@
 
 use super::baseline::{Bookmark, SavedBucket};
 use super::chunks::{Chunks, object_bytes};
-use super::parts;
 use super::plan::Planned;
 use super::source::{Source, changed_keys};
+use super::{parts, read_ahead};
 use crate::Result;
 use crate::files::decode;
 use crate::node::Node;
@@ -74,7 +74,15 @@ pub(super) async fn copy_objects(
         let sources = batch
             .iter()
             .map(|(one, snapshot, ..)| open(node, one, snapshot));
-        let sources = try_join_all(sources).await?;
+        let mut sources = try_join_all(sources).await?;
+        let blocks = batch
+            .iter()
+            .zip(&mut sources)
+            .flat_map(|((one, ..), source)| {
+                let key = one.bucket.hash_key;
+                source.take_small_blocks().map(move |block| (key, block))
+            });
+        read_ahead::copy(node, repository, blocks).await?;
         for ((one, snapshot, copy, bookmark), source) in batch.iter_mut().zip(sources) {
             let mut copier = Copier {
                 node,
@@ -202,6 +210,9 @@ impl Copier<'_> {
     /// Copies versions from the node, up to and including those of the key `last`.
     async fn copy_until(&mut self, chunks: &mut Chunks, last: Option<&str>) -> Result<()> {
         while let Some(version) = self.source.next_until(last).await? {
+            let key = self.bucket.hash_key;
+            let blocks = self.source.take_small_blocks().map(|block| (key, block));
+            read_ahead::copy(self.node, self.repository, blocks).await?;
             let parts = self.copy_content(&version).await?;
             self.deploys.note_saved(&version.key);
             self.progress.versions += 1;

@@ -1,7 +1,9 @@
 //! Reads the versions of a snapshot in order: all of them, or those of the keys that have changed.
 
+use super::read_ahead::small_block;
 use crate::node::Node;
 use crate::{Result, with_context};
+use protocol::block::BlockRef;
 use protocol::metadata::request::{ReadJournal, SnapshotKeys};
 use protocol::metadata::{
     AfterVersion, BucketId, JournalPosition, MetadataError, SNAPSHOT_KEYS_MAX, StoredVersion,
@@ -51,6 +53,8 @@ pub(super) struct Source<'a> {
     after: Option<AfterVersion>,
     page: VecDeque<StoredVersion>,
     is_last_page: bool,
+    /// See [`Self::take_small_blocks`].
+    small_blocks: Vec<BlockRef>,
 }
 
 impl<'a> Source<'a> {
@@ -69,6 +73,7 @@ impl<'a> Source<'a> {
             after: None,
             page: VecDeque::new(),
             is_last_page: false,
+            small_blocks: Vec::new(),
         };
         source.read_page().await?;
         Ok(source)
@@ -89,6 +94,11 @@ impl<'a> Source<'a> {
 
     pub(super) fn covers(&self, key: &str) -> bool {
         self.covers_any(key, Some(key))
+    }
+
+    /// The blocks of the current page that can be read ahead. Each is returned once.
+    pub(super) fn take_small_blocks(&mut self) -> impl Iterator<Item = BlockRef> {
+        self.small_blocks.drain(..)
     }
 
     /// The next version, unless its key comes after `last`.
@@ -123,6 +133,7 @@ impl<'a> Source<'a> {
             self.keys_read += SNAPSHOT_KEYS_MAX;
             self.is_last_page = self.keys_read >= self.keys.as_ref().map_or(0, Vec::len);
         }
+        self.small_blocks = versions.iter().filter_map(small_block).collect();
         (self.page, self.after) = (versions.into(), next);
         Ok(())
     }
