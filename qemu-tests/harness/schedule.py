@@ -43,7 +43,7 @@ SLOW_FILES = [
     "test_console_overview.py", "test_listing.py", "test_debug_ssh.py", "test_bad_input.py", "test_apps.py",
     "test_console_trash.py", "test_links_and_erasure.py", "test_firefox.py", "test_console_logins.py",
     "test_command_line_clients.py",
-    "test_router.py", "test_http_versions.py", "test_matrix_recipe.py", "test_git_recipe.py",
+    "test_router.py", "test_http_versions.py", "test_matrix_recipe.py", "test_git_recipe.py", "test_many_sites.py",
 ]
 """Slow files start next, so that no worker is left running one alone at the end."""
 

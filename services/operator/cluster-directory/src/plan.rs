@@ -32,9 +32,8 @@ pub(crate) struct Plan {
     /// The applications that the steps start for the first time in this cluster.
     #[serde(skip)]
     pub(crate) new_applications: Vec<String>,
-    /// In the order of their execution, each with the subject of its change.
     #[serde(skip)]
-    pub(crate) steps: Vec<(String, Step)>,
+    pub(crate) steps: Steps,
     /// Covers what the steps depend on, including secrets and files.
     #[serde(skip)]
     inputs: blake3::Hasher,
@@ -55,12 +54,17 @@ pub(crate) enum Action {
     Remove,
 }
 
+/// In the order of their execution, each with the subject of its change.
+pub(crate) type Steps = Vec<(String, Step)>;
+
 pub(crate) enum Step {
     /// See [`backup_repository::Prepared`].
     Prepare(Vec<String>),
     Settings(String),
     /// The words and the input of a command.
     Command(Vec<String>, Option<String>),
+    /// Sequences that do not depend on each other. This step has no subject.
+    Concurrent(Vec<Steps>),
     StartRestored(Box<app_commands::RestoreOptions>),
     /// With the temporary directory that it reads.
     Application(app_commands::ApplicationCommand, Option<tempfile::TempDir>),

@@ -9,7 +9,7 @@ use crate::Result;
 use crate::directory::Directory;
 use crate::format::{Cluster, Document, Group};
 use crate::observed::Observed;
-use crate::plan::{Action, Plan, differences};
+use crate::plan::{Action, Plan, Step, differences};
 use protocol::metadata::is_user_name;
 use s3_wire::policy::{Policy, PolicyOwner};
 
@@ -31,16 +31,14 @@ pub(crate) fn plan(directory: &Directory, observed: &Observed, plan: &mut Plan) 
         result,
     };
     planner.prune();
-    for (name, user) in &declared.user {
-        planner.user(name, user)?;
-    }
+    planner.users()?;
     for (name, group) in &declared.group {
         planner.group(name, group.clone())?;
     }
     planner.free_domains()?;
-    for (name, bucket) in &declared.bucket {
-        planner.bucket(name, bucket.clone())?;
-    }
+    planner.concurrently(&declared.bucket, |planner, (name, bucket)| {
+        planner.bucket(name, bucket.clone())
+    })?;
     for (name, key) in &declared.key {
         planner.key(name, key.clone())?;
     }
@@ -48,6 +46,25 @@ pub(crate) fn plan(directory: &Directory, observed: &Observed, plan: &mut Plan) 
 }
 
 impl Planner<'_> {
+    /// Plans items whose steps may run at the same time, because each waits for other homes.
+    fn concurrently<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        plan_item: impl Fn(&mut Self, T) -> Result<()>,
+    ) -> Result<()> {
+        let (first, mut sequences) = (self.plan.steps.len(), Vec::new());
+        for item in items {
+            plan_item(self, item)?;
+            sequences.extend(Some(self.plan.steps.split_off(first)).filter(|one| !one.is_empty()));
+        }
+        if !sequences.is_empty() {
+            self.plan
+                .steps
+                .push((String::new(), Step::Concurrent(sequences)));
+        }
+        Ok(())
+    }
+
     /// Comes first, because it frees names.
     fn prune(&mut self) {
         let (declared, observed) = (&self.directory.cluster, self.observed);
@@ -129,10 +146,12 @@ impl Planner<'_> {
         let mut new = declared.members.unwrap_or(old.clone());
         new.retain(|user| self.has_user(subject, user));
         for (action, users) in [("remove", &old - &new), ("add", &new - &old)] {
-            for user in users {
-                self.plan
+            self.concurrently(users, |planner, user| {
+                planner
+                    .plan
                     .command(subject, &["group", action, name, &user], None);
-            }
+                Ok(())
+            })?;
         }
         let target = Group { members: Some(new) };
         self.plan.record(

@@ -4,7 +4,7 @@
 
 use crate::directory::Directory;
 use crate::observed::Observed;
-use crate::plan::{Plan, Step};
+use crate::plan::{Plan, Step, Steps};
 use crate::secrets::Secrets;
 use crate::{Result, export, store};
 use proptest::prelude::*;
@@ -43,11 +43,16 @@ fn commands(current: &str, declared: &str, prunes: bool) -> Result<Vec<String>> 
     directory.prunes = prunes;
     store::plan(&directory, &observed, &mut plan)?;
     assert_eq!(plan.steps.is_empty(), plan.changes.is_empty());
-    let words = plan.steps.into_iter().filter_map(|(_, step)| match step {
-        Step::Command(words, _) => Some(words.join(" ")),
-        _ => None,
+    Ok(words_of(plan.steps))
+}
+
+fn words_of(steps: Steps) -> Vec<String> {
+    let words = steps.into_iter().flat_map(|(_, step)| match step {
+        Step::Command(words, _) => vec![words.join(" ")],
+        Step::Concurrent(sequences) => sequences.into_iter().flat_map(words_of).collect(),
+        _ => Vec::new(),
     });
-    Ok(words.collect())
+    words.collect()
 }
 
 #[test]

@@ -7,7 +7,20 @@ use crate::plan::{Action, differences};
 use members::profile::{parse_display_name, parse_email};
 
 impl Planner<'_> {
-    pub(super) fn user(&mut self, name: &str, declared: &User) -> Result<()> {
+    pub(super) fn users(&mut self) -> Result<()> {
+        // Those who may give up an address come first, in order, because others may take it.
+        let (with_address, others): (Vec<_>, Vec<_>) =
+            self.directory.cluster.user.iter().partition(|(name, _)| {
+                let current = self.result.user.get(*name);
+                current.is_some_and(|user| user.email.is_some())
+            });
+        for (name, user) in with_address {
+            self.user(name, user)?;
+        }
+        self.concurrently(others, |planner, (name, user)| planner.user(name, user))
+    }
+
+    fn user(&mut self, name: &str, declared: &User) -> Result<()> {
         let (subject, current) = (
             &format!("user {name}"),
             self.result.user.remove(name).unwrap_or_default(),
