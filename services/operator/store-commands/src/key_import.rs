@@ -9,7 +9,7 @@ use console::Console;
 use console::report::{Answer, CommandError, Report};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use key_exports::{Batch, Key, Outcome};
-use protocol::metadata::{AccessKey, request};
+use protocol::metadata::{AccessKey, Bucket, BucketUsage, request};
 use s3_wire::policy::{Policy, PolicyOwner};
 use serde_json::json;
 use std::path::PathBuf;
@@ -52,8 +52,13 @@ pub(crate) struct Import<'a> {
     pub(crate) console: &'a Console,
     pub(crate) options: &'a Options,
     pub(crate) keys: Vec<KeyRights>,
-    /// The names of the buckets that have objects, or that a client has created.
-    pub(crate) buckets_in_use: Vec<String>,
+    /// The names of the buckets that are in use, if a key's policy must be compared with them.
+    buckets_in_use: Vec<String>,
+}
+
+/// Whether a bucket has objects, or a client has created it.
+pub(crate) fn is_in_use(bucket: &Bucket, usage: &BucketUsage) -> bool {
+    usage.objects > 0 || !bucket.owner.is_empty()
 }
 
 /// Applies one [`Batch`], which is the `input`.
@@ -67,14 +72,17 @@ pub(crate) async fn run(console: &Console, options: &Options, input: Option<&str
         keys: all_keys(console).await?,
         buckets_in_use: Vec::new(),
     };
-    buckets::listing::each(console, None, |bucket, usage| {
-        if usage.objects > 0 || !bucket.owner.is_empty() {
-            import.buckets_in_use.push(bucket.name.clone());
-        }
-    })
-    .await?;
     let outcome = match &batch {
-        Batch::Keys(keys) => run_all(keys.iter().map(|key| import.key(key))).await?,
+        Batch::Keys(keys) => {
+            if !options.merge && keys.iter().any(|key| key.policy.is_some()) {
+                let names = &mut import.buckets_in_use;
+                buckets::listing::each(console, None, |bucket, usage| {
+                    names.extend(is_in_use(bucket, usage).then(|| bucket.name.clone()));
+                })
+                .await?;
+            }
+            run_all(keys.iter().map(|key| import.key(key))).await?
+        }
         Batch::Buckets(all) => {
             run_all(all.iter().map(|one| buckets::import::apply(&import, one))).await?
         }

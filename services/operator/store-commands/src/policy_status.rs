@@ -22,13 +22,12 @@ pub(crate) async fn findings(console: &ReadOnlyConsole, freshness: Freshness) ->
     let check = async |holder: &PolicyHolder, text: &str| check(console, holder, text).await;
     let read_one = async |holder: &PolicyHolder| read_policy(console, holder).await;
     let mut survey = SURVEY.lock().await;
+    // Each login changes the revision, so commands also pause between two scans of many policies.
+    let scan = survey.periodic_findings(read_page, read_one, check);
     match freshness {
-        Freshness::Current => survey.findings(read_page, check).await,
-        Freshness::Periodic => {
-            // A scan that takes many rounds must not keep all other alerts open.
-            let scan = survey.periodic_findings(read_page, read_one, check);
-            console::track_timeouts(scan).await.0
-        }
+        Freshness::Current => scan.await,
+        // A scan that takes many rounds must not keep all other alerts open.
+        Freshness::Periodic => console::track_timeouts(scan).await.0,
     }
 }
 

@@ -77,7 +77,13 @@ pub(crate) async fn apply(
         return Ok(outcome);
     }
     let text = Vec::from_iter(steps.iter().map(Step::describe)).join(", ");
-    let is_in_use = exported.has_other_keys || import.buckets_in_use.iter().any(|one| one == name);
+    let mut is_in_use = exported.has_other_keys;
+    if let Some((bucket, _)) = &existing {
+        let usage = console
+            .read(request::GetUsage { bucket: bucket.id })
+            .await?;
+        is_in_use |= crate::key_import::is_in_use(bucket, &usage);
+    }
     if is_in_use && !import.options.merge {
         outcome
             .conflicts

@@ -1,9 +1,11 @@
 //! `group`: sets of users, with which buckets can be shared.
 
+use super::import::CONCURRENCY;
 use super::{find, new_name, with_user_name};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::message;
 use protocol::metadata::{MetadataError, request};
 use protocol::text::count;
@@ -101,18 +103,18 @@ async fn list(console: &Console, caller: &Caller) -> Answer {
 async fn set_members(console: &Console, members: &Members, is_member: bool) -> Answer {
     let Members { group, users } = members;
     // A mistyped name must not leave the change half done.
-    for user in users {
-        find(console, user).await?;
-    }
-    for user in users {
+    let found = stream::iter(users).map(async |user| find(console, user).await.map(drop));
+    found.buffered(CONCURRENCY).try_collect::<()>().await?;
+    let changes = stream::iter(users).map(async |user| {
         let change = request::SetMember {
             group: group.clone(),
             user: user.clone(),
             is_member,
         };
         let with_names = |error| with_group_name(group, with_user_name(user, error));
-        console.change(change).await.map_err(with_names)?;
-    }
+        console.change(change).await.map(drop).map_err(with_names)
+    });
+    changes.buffered(CONCURRENCY).try_collect::<()>().await?;
     let (relation, field) = match is_member {
         true => ("includes", "added"),
         false => ("does not include", "removed"),

@@ -18,8 +18,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tokio::sync::Mutex;
 
-/// How many users are imported concurrently, so that their changes share Raft commits.
-const CONCURRENCY: usize = 32;
+/// How many users or groups are changed concurrently, so that they share Raft commits.
+pub(super) const CONCURRENCY: usize = 32;
 
 /// The last batch of an interrupted import can still be running when the next import begins.
 static TURN: Mutex<()> = Mutex::const_new(());
@@ -67,9 +67,14 @@ pub(super) async fn run(console: &Console, options: &Options, input: Option<&str
     (outcome.extended_groups, outcome.created_groups) =
         needed.partition(|one| groups.contains(one));
     if !options.dry_run {
-        for group in outcome.created_groups.clone() {
-            console.change(request::CreateGroup { group }).await?;
-        }
+        let create_group = async |group| {
+            console
+                .change(request::CreateGroup { group })
+                .await
+                .map(drop)
+        };
+        let groups = stream::iter(outcome.created_groups.clone()).map(create_group);
+        groups.buffered(CONCURRENCY).try_collect::<()>().await?;
         let created = stream::iter(people).map(|one| create(console, one, options.quota.0));
         created.buffered(CONCURRENCY).try_collect::<()>().await?;
     }

@@ -452,11 +452,12 @@ async fn abort(node: &Node, names: &[String], progress: &Progress) -> Result<()>
     }
     buckets.retain(|bucket| names.is_empty() || names.iter().any(|name| has_name(bucket, name)));
     progress.count(|report| report.buckets = buckets.len() as u64);
-    for bucket in &buckets {
+    let endings = buckets.iter().map(async |bucket| {
         end(node, bucket, progress).await?;
         progress.count(|report| report.buckets_done += 1);
-    }
-    Ok(())
+        Ok(())
+    });
+    backup_repository::concurrently(endings).await.map(drop)
 }
 
 /// Ends an import. The record is deleted last, so that `status` shows the import until cleanup is
