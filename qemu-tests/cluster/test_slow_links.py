@@ -45,13 +45,11 @@ def test_default_upload_does_not_starve_small_writes(mebibytes, mbit):
 
 @pytest.mark.parametrize("count", [200, long(4_000)])
 def test_backup_fetches_each_small_block_once(count, tmp_path, report):
-    """Each home has half of the blocks."""
+    """Half of the blocks are only in the home that has uploaded them."""
     with Homes.of(2, copies=1) as homes, ThreadPoolExecutor(8) as pool:
-        node, size = homes[0], 20_000
-        node.put("0", bytes_of(size, 0))
-        list(pool.map(lambda number: node.put(str(number), bytes_of(size, number)), range(1, count)))
-        # A restart empties the cache of the uploaded blocks.
-        node.restart_service("block-store")
+        (node, uploader), size = homes, 20_000
+        uploader.put("0", bytes_of(size, 0))
+        list(pool.map(lambda number: uploader.put(str(number), bytes_of(size, number)), range(1, count)))
         homes.fault_everywhere(delay=0.015)
         homes.uplink(1, 10 * MBIT)
         before, start = homes.traffic()["sent"][1], time.monotonic()
