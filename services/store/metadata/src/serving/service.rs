@@ -35,7 +35,7 @@ use protocol::bucket_settings::SettingKind;
 use protocol::bus::Accept;
 use protocol::metadata::{
     AccessKey, Answer, AttributeChange, BucketId, Call, Change, Hidden, Metadata, MetadataError,
-    Operation, Reply, Request, UserChange, scope, user_of_id,
+    Operation, PolicyHolder, Reply, Request, UserChange, request, scope, user_of_id,
 };
 use protocol::release;
 use runtime::Serve;
@@ -285,13 +285,7 @@ impl Service {
                 clock.accept(is_downtime).await?;
                 before
             }
-            Operation::ListPolicies { after } => {
-                self.registry_lease.wait_until_held().await;
-                let rows = self.proposer.registry().rows();
-                let page =
-                    rows.spawn_read(move |rows| metadata_state::policies(rows, after.as_ref()));
-                page.await?
-            }
+            Operation::ListPolicies { after } => self.list_policies(after).await?,
             Operation::GetFootprint { buckets } => {
                 Reply::Footprint(self.footprint(&buckets).await?)
             }
@@ -396,6 +390,21 @@ impl Service {
             }
             _ => return Err(refused("no such operation").into()),
         })
+    }
+
+    /// Reads this node's copy of the registry. A gateway has none, and would wait for a lease in
+    /// vain, so it asks the leader if that supports it.
+    async fn list_policies(&self, after: Option<PolicyHolder>) -> Result<Reply, Failure> {
+        if self.revision() > 0 {
+            self.registry_lease.wait_until_held().await;
+        } else if !self.is_alone() && self.proposer.all_support(release::V0_4) {
+            let text = String::new();
+            let call = Call::from(request::FindPolicies { text, after });
+            return Ok(Box::pin(self.answer_in(scope::BACKUP, call)).await.result?);
+        }
+        let rows = self.proposer.registry().rows();
+        let page = rows.spawn_read(move |rows| metadata_state::policies(rows, after.as_ref()));
+        Ok(page.await?)
     }
 
     /// Whether an operation creates a delete marker, which takes space. Only deleting a specific
