@@ -5,6 +5,8 @@ import json
 import os
 import socket
 import ssl
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -202,6 +204,21 @@ def test_node_joins_after_the_signer_was_revoked(cluster):
     cluster.assign(new)
     wait_for([new], "webhooks.hook", "<hidden>")
     config(new, "unset", "webhooks")
+
+
+def test_change_waits_for_trust_in_its_signer():
+    with Cluster.of(1) as cluster, ThreadPoolExecutor() as pool:
+        first, new = cluster[0], cluster.add("z1")
+        refusal = "signed by n1, which is not trusted yet"
+        assert refusal in config(new, "set", "s3.hosts=early.test", fails=True)
+        first.wait_for_status(refusal)
+        change = pool.submit(config, new, "set", "s3.hosts=late.test")
+        wait_until(lambda: "n1: not applied yet" in first.trousseau("config", "show", "--cluster").stdout, 60, "stored")
+        time.sleep(5)  # longer than the interval at which n0 polls the settings
+        assert inherited(first) == {}
+        first.run_json("node", "trust", "n1")
+        assert "n0: applied" in change.result()
+        assert inherited(first) == {"s3.hosts": ["late.test"]}
 
 
 def test_context_signs_with_its_key_and_waits_for_a_restart(tmp_path):

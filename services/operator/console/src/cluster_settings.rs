@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 /// Without an answer from the vault in this time, the node uses its last copy.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval while the node starts, or waits for its turn to restart.
+/// The interval while the node starts, or waits for its turn to restart or for trust in a signer.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 /// While the node has a problem, the interval doubles between these bounds.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(5);

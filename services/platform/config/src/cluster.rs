@@ -24,6 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::fd::AsFd;
 
+/// How long an operator's `node trust` on another node may take to reach this one.
+const TRUST_DELAY_MS_MAX: u64 = 30_000;
+
 /// What the service remembers until the node stops.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Running {
@@ -35,9 +38,27 @@ pub(crate) struct Running {
     members: BTreeMap<NodeKey, String>,
     /// Why the last sync has refused the stored settings.
     refusal: Option<Error>,
+    /// Set if that is because of an untrusted signer: their hash, and the time since boot at which
+    /// they were first refused.
+    untrusted: Option<([u8; 32], u64)>,
 }
 
 impl Running {
+    /// Records why the `stored` settings are refused.
+    fn refuse(&mut self, why: Error, stored: &[u8]) {
+        let hash = *blake3::hash(stored).as_bytes();
+        let earlier = self.untrusted.filter(|(earlier, _)| *earlier == hash);
+        self.untrusted = matches!(why, Error::UntrustedSigner(_))
+            .then(|| earlier.unwrap_or((hash, runtime::since_boot_ms())));
+        self.refusal = Some(why);
+    }
+
+    /// Whether the refusal may only mean that the settings have overtaken the trust in their signer.
+    fn awaits_trust(&self) -> bool {
+        let is_recent = |(_, since_ms)| runtime::since_boot_ms() < since_ms + TRUST_DELAY_MS_MAX;
+        self.refusal.is_some() && self.untrusted.is_some_and(is_recent)
+    }
+
     fn trusted_members(&self, identity: &Identity) -> BTreeSet<NodeKey> {
         let trusted = identity.trusted.iter().copied();
         trusted

@@ -46,6 +46,9 @@ impl Node<'_> {
             progress.voucher = identity.sign(VOUCHER, &copy.operators.digest());
             report.header = record.header;
         }
+        if report.progress.stage == Stage::Done && self.source()?.cluster.awaits_trust() {
+            report.progress.stage = Stage::Busy;
+        }
         report.progress.problems = problems.iter().map(ToString::to_string).collect();
         Ok(report)
     }
@@ -64,7 +67,7 @@ impl Node<'_> {
         running.refusal = None;
         match record.judge(&stored, identity, &running.members) {
             Verdict::Refuse(why) => {
-                running.refusal = Some(why);
+                running.refuse(why, &stored);
                 return Ok(None);
             }
             Verdict::Replace => {}
