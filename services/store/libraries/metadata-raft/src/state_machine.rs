@@ -82,8 +82,11 @@ impl RaftStateMachine<Types> for StateMachine {
             let (outcome, writes) = match entry.payload {
                 EntryPayload::Blank => (Ok(Reply::Done), Vec::new()),
                 EntryPayload::Normal(proposal) => {
-                    // The command reports a damaged row itself.
-                    affected = Affected::by(&*self.shard, &proposal.0.change).unwrap_or(affected);
+                    if self.shard.number == 0 {
+                        // The command reports a damaged row itself.
+                        let change = &proposal.0.change;
+                        affected = Affected::by(&*self.shard, change).unwrap_or(affected);
+                    }
                     let applied = self.apply_command(proposal.0).await;
                     applied.map_err(io::Error::other)?
                 }

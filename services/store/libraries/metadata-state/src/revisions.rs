@@ -1,6 +1,7 @@
 //! Which buckets the latest changes of the registry have affected. A call that was authorized at an
 //! earlier revision stays valid if none of them has affected its bucket.
 
+use crate::users::has_room_for_session;
 use crate::{AnyChange, Error, Rows, find_bucket, owned_buckets};
 use protocol::functions::bucket_for;
 use protocol::metadata::{Bucket, BucketId, Change, UserChange, user_of_id};
@@ -14,7 +15,7 @@ const BUCKETS_MAX: usize = 4_096;
 pub enum Affected {
     /// Any bucket, and also requests without one.
     All,
-    /// Only these. Empty for a change that only adds a key, a user or a membership.
+    /// Only these. Empty for a change that only adds a key, a session, a user or a membership.
     Buckets(Vec<BucketId>),
 }
 
@@ -42,11 +43,18 @@ impl Affected {
                 | UserChange::CreateOpenIdUser { .. }
                 | UserChange::RestoreUser(_)
                 | UserChange::InviteUser { .. }
+                | UserChange::CreateUserKey { .. }
+                | UserChange::PutLogin {
+                    invitation: None, ..
+                }
                 | UserChange::CreateGroup { .. }
                 | UserChange::RestoreGroup { .. }
                 | UserChange::SetMember {
                     is_member: true, ..
                 } => Vec::new(),
+                UserChange::CreateSession { user, .. } if has_room_for_session(rows, user)? => {
+                    Vec::new()
+                }
                 UserChange::ShareBucket { bucket, .. } => named(bucket)?,
                 UserChange::SetBucketOwner { bucket, user } => {
                     under_quota(rows, user.as_deref(), find_bucket(rows, bucket)?)?

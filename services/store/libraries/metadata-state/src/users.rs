@@ -19,6 +19,7 @@ mod keys;
 mod listing;
 mod logins;
 
+pub(super) use keys::has_room_for_session;
 pub use keys::hide_expired_keys;
 
 use super::changes::{self, Changes, scan_prefix};

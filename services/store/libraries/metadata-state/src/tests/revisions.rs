@@ -1,15 +1,19 @@
 //! Which changes of the registry invalidate an authorization.
 
 use super::*;
-use protocol::metadata::{Grantee, Hidden, UserChange};
+use protocol::metadata::{Grantee, Hidden, SessionInfo, USER_SESSIONS_MAX, UserChange};
 
 const PHOTOS: BucketId = BucketId(1);
 const DIARY: BucketId = BucketId(2);
 const PROGRAMS: BucketId = BucketId(3);
 
 fn users(change: UserChange) -> AnyChange {
+    with_fresh_key(change, "fresh".into())
+}
+
+fn with_fresh_key(change: UserChange, access_key: String) -> AnyChange {
     let fresh = FreshKey {
-        access_key: "fresh".into(),
+        access_key,
         secret_key: Hidden("secret".into()),
     };
     AnyChange::Users { change, fresh }
@@ -80,6 +84,44 @@ fn change_affects_its_bucket_and_a_revoked_key_affects_all() {
     // It also removes the keys that are limited to the bucket.
     let (id, name) = (PHOTOS, "photos".into());
     check(AnyChange::UnregisterBucket { id, name }, None);
+}
+
+#[test]
+fn login_affects_nothing_unless_it_ends_a_session() {
+    let (mut store, user) = (MemoryStore::default(), || String::from("ana"));
+    let create_user = UserChange::CreateUser {
+        user: user(),
+        quota_bytes: None,
+        role: None,
+    };
+    run(&mut store, users(create_user)).unwrap();
+    let log_in = UserChange::CreateSession {
+        user: user(),
+        login_revision: 0,
+        lifetime_ms: 3_600_000,
+        info: SessionInfo {
+            method: "password".into(),
+            address: "192.0.2.1".into(),
+            browser: String::new(),
+        },
+    };
+    let nothing = Affected::Buckets(Vec::new());
+    for number in 0..USER_SESSIONS_MAX {
+        let change = with_fresh_key(log_in.clone(), format!("session-{number}"));
+        assert_eq!(Affected::by(&store, &change).unwrap(), nothing);
+        run(&mut store, change).unwrap();
+    }
+    let affected = |change| Affected::by(&store, &users(change)).unwrap();
+    assert_eq!(affected(log_in), Affected::All);
+    let put_login = |invitation| UserChange::PutLogin {
+        user: user(),
+        revision: 0,
+        record: Hidden(Vec::new()),
+        openid: None,
+        invitation,
+    };
+    assert_eq!(affected(put_login(None)), nothing);
+    assert_eq!(affected(put_login(Some([1; 32]))), Affected::All);
 }
 
 #[test]

@@ -185,6 +185,12 @@ pub(super) fn delete<R: Rows>(
     Ok(Ok(Reply::Done))
 }
 
+/// Whether a new session of this user ends no other.
+pub(crate) fn has_room_for_session<R: Rows>(rows: &R, user: &str) -> Result<bool, Error> {
+    let keys = of_user(rows, user)?;
+    Ok(keys.iter().filter(|key| key.session.is_some()).count() < USER_SESSIONS_MAX)
+}
+
 pub(super) fn create_session<R: Rows>(
     changes: &mut Changes<'_, R>,
     (user, login_revision): (&str, u64),
