@@ -5,7 +5,7 @@
 //! groups do not constantly try to connect to a dead node. Nothing is queued: each caller waits for
 //! its response, up to its own timeout.
 
-use crate::first_release;
+use crate::earlier_releases::for_release;
 use crate::raft_id_of;
 use crate::repeats::{self, Repeats};
 use futures_util::future::LocalBoxFuture;
@@ -13,7 +13,6 @@ use protocol::cluster::Roster;
 use protocol::membership::Member;
 use protocol::message;
 use protocol::message::Message;
-use protocol::metadata::Call;
 use protocol::peers::{Peers, PeersAnswer, PeersCall};
 use protocol::release;
 use runtime::{Bus, CallError, Client, Link};
@@ -138,44 +137,6 @@ pub enum PeerLinkError {
 
 fn about_node(node: &str, problem: Message) -> Message {
     message!("about-node", "node {node}: ", node) + problem
-}
-
-/// Translates a forwarded call for a node of an earlier release; `None` if the call stays the same.
-pub(crate) fn for_release(call: &PeersCall, release: u32) -> Option<PeersCall> {
-    if release >= release::V0_4 {
-        return None;
-    }
-    let client = |scope: &str| match release {
-        release::FIRST => first_release::client_of(scope).to_owned(),
-        _ => scope.to_owned(),
-    };
-    let plain = |call: &Call| Call {
-        revision: call.revision & !Call::ONE_BUCKET,
-        operation: call.operation.clone(),
-    };
-    Some(match call {
-        PeersCall::Ask {
-            client: scope,
-            call,
-        } => PeersCall::Ask {
-            client: client(scope),
-            call: plain(call),
-        },
-        PeersCall::Bring {
-            client: scope,
-            call,
-            witness,
-        } => PeersCall::Bring {
-            client: client(scope),
-            call: plain(call),
-            witness: witness.clone(),
-        },
-        PeersCall::ReadInZone { client, call } => PeersCall::ReadInZone {
-            client: client.clone(),
-            call: plain(call),
-        },
-        _ => return None,
-    })
 }
 
 impl PeerLinks {

@@ -9,7 +9,7 @@ use crate::proposer::{Failure, Leader, search_deadline, unexpected};
 use crate::serving::events;
 use crate::serving::service::{BlockGuard, ReadTarget, Service, read_target};
 use metadata_raft::Group;
-use metadata_raft::first_release;
+use metadata_raft::earlier_releases;
 use protocol::accounts::TICKET_KEY;
 use protocol::block::Epoch;
 use protocol::bucket_settings::{Lifecycle, SettingKind};
@@ -315,7 +315,7 @@ impl Service {
         guard: BlockGuard,
     ) -> PeersAnswer {
         let fail = |error| PeersAnswer::Asked(self.answer_with(Err(error)));
-        let Some(scope) = first_release::scope_of(client, &call.operation) else {
+        let Some(scope) = earlier_releases::scope_of(client, &call.operation) else {
             return fail(refused("the client may not make this call"));
         };
         if let Err(error) = metadata_state::check(&call.operation) {

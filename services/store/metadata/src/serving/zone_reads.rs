@@ -4,7 +4,7 @@
 
 use crate::serving::read_leases::LeaseState;
 use crate::serving::service::{BlockGuard, ReadTarget, Service};
-use metadata_raft::{Group, first_release, raft_id_of};
+use metadata_raft::{Group, earlier_releases, raft_id_of};
 use protocol::cluster::NodeEntry;
 use protocol::metadata::{Answer, BucketId, Call, MetadataError, Operation, scope};
 use protocol::peers::{PeersAnswer, PeersCall};
@@ -124,7 +124,7 @@ impl Service {
         client: &str,
         call: Call,
     ) -> PeersAnswer {
-        let scope = first_release::scope_of(client, &call.operation);
+        let scope = earlier_releases::scope_of(client, &call.operation);
         let bucket = scope.and_then(|scope| leasable_bucket(scope, &call.operation));
         let Some(bucket) = bucket else {
             return PeersAnswer::Refused("only the leader answers this call".into());

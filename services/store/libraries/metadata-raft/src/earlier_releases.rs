@@ -1,7 +1,9 @@
-//! Translates forwarded calls to and from first-release nodes, which send the client name instead
-//! of the scope.
+//! Translates forwarded calls to and from nodes of earlier releases. Those of the first release send
+//! the client name instead of the scope, and those before 0.4 know no flag in a revision.
 
-use protocol::metadata::{Operation, scope};
+use protocol::metadata::{Call, Operation, scope};
+use protocol::peers::PeersCall;
+use protocol::release;
 
 /// Maps each first-release client to the scopes that cover its granted operations.
 const CLIENTS: &[(&str, &[&str])] = &[
@@ -26,8 +28,46 @@ pub fn scope_of(claimed: &str, operation: &Operation) -> Option<&'static str> {
     }
 }
 
+/// Translates a forwarded call for a node of an earlier release; `None` if the call stays the same.
+pub(crate) fn for_release(call: &PeersCall, release: u32) -> Option<PeersCall> {
+    if release >= release::V0_4 {
+        return None;
+    }
+    let client = |scope: &str| match release {
+        release::FIRST => client_of(scope).to_owned(),
+        _ => scope.to_owned(),
+    };
+    let plain = |call: &Call| Call {
+        revision: call.revision & !Call::ONE_BUCKET,
+        operation: call.operation.clone(),
+    };
+    Some(match call {
+        PeersCall::Ask {
+            client: scope,
+            call,
+        } => PeersCall::Ask {
+            client: client(scope),
+            call: plain(call),
+        },
+        PeersCall::Bring {
+            client: scope,
+            call,
+            witness,
+        } => PeersCall::Bring {
+            client: client(scope),
+            call: plain(call),
+            witness: witness.clone(),
+        },
+        PeersCall::ReadInZone { client, call } => PeersCall::ReadInZone {
+            client: client.clone(),
+            call: plain(call),
+        },
+        _ => return None,
+    })
+}
+
 /// The client that a node of the first release knows for `scope`; the scope itself if there is none.
-pub(crate) fn client_of(scope: &str) -> &str {
+fn client_of(scope: &str) -> &str {
     let client = CLIENTS.iter().find(|(_, scopes)| scopes.contains(&scope));
     client.map_or(scope, |(client, _)| client)
 }
@@ -35,8 +75,6 @@ pub(crate) fn client_of(scope: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer_links::for_release;
-    use protocol::peers::PeersCall;
     use protocol::release::FIRST;
 
     #[test]
