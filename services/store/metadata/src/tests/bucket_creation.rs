@@ -1,4 +1,4 @@
-//! Changes of buckets that come from a former leader.
+//! Changes of buckets that overlap, or come from a former leader.
 
 use super::*;
 use crate::proposer::Failure;
@@ -79,6 +79,32 @@ fn node_that_does_not_lead_redirects_bucket_changes() {
             let done = async move { service.execute(scope, call, guard).await };
             let done = node.set.spawn_local(done).await.unwrap();
             assert!(matches!(done, Err(Failure::NotLeader(_))), "{done:?}");
+        }
+    });
+}
+
+#[test]
+fn concurrent_changes_of_versioning_all_succeed() {
+    World::run(58, 4, |world| async move {
+        world.create_cluster(3).await;
+        world.use_wan_delays();
+        let id = world.bucket("n1", "photos").await;
+        let (nodes, states) = (world.names(), [Versioning::Enabled, Versioning::Suspended]);
+        let changes = nodes.iter().flat_map(|node| {
+            states.map(|versioning| {
+                let name = "photos".into();
+                world.call(node, Operation::PutVersioning { name, versioning })
+            })
+        });
+        for outcome in futures_util::future::join_all(changes).await {
+            assert_eq!(outcome, Ok(Reply::Done));
+        }
+        assert_eq!(stored_bucket(&world, id), ("photos".into(), true));
+        for node in &nodes {
+            let node = world.node(node);
+            let registry = node.parts.service.proposer.registry().rows();
+            let registered = metadata_state::find_bucket(registry, "photos").unwrap();
+            assert!(registered.unwrap().versioned);
         }
     });
 }
