@@ -24,6 +24,8 @@ use protocol::roles::Role;
 use protocol::text::count;
 use serde_json::json;
 
+/// How many users or groups are changed concurrently, so that they share Raft commits.
+const CONCURRENCY: usize = 32;
 const ROLES: [&str; 3] = ["admin", "inspect", "none"];
 /// A smaller quota without a unit is probably a mistake, except for 0.
 const BARE_QUOTA_BYTES_MIN: u64 = 10_000;

@@ -77,14 +77,14 @@ pub(crate) async fn apply(
         return Ok(outcome);
     }
     let text = Vec::from_iter(steps.iter().map(Step::describe)).join(", ");
-    let mut is_in_use = exported.has_other_keys;
-    if let Some((bucket, _)) = &existing {
-        let usage = console
-            .read(request::GetUsage { bucket: bucket.id })
-            .await?;
-        is_in_use |= crate::key_import::is_in_use(bucket, &usage);
-    }
-    if is_in_use && !import.options.merge {
+    let is_in_use = async || {
+        let Some((bucket, _)) = &existing else {
+            return Ok(false);
+        };
+        let usage = console.read(request::GetUsage { bucket: bucket.id }).await;
+        usage.map(|usage| crate::key_import::is_in_use(bucket, &usage))
+    };
+    if !import.options.merge && (exported.has_other_keys || is_in_use().await?) {
         outcome
             .conflicts
             .push(format!("bucket {name}: it is in use; --merge would {text}"));

@@ -1,7 +1,6 @@
 //! `group`: sets of users, with which buckets can be shared.
 
-use super::import::CONCURRENCY;
-use super::{find, new_name, with_user_name};
+use super::{CONCURRENCY, find, new_name, with_user_name};
 use command_syntax::{Audience, admin, admin_unaudited};
 use console::report::{Answer, CommandError, Report, done};
 use console::{Caller, Console};

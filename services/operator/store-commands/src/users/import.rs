@@ -3,6 +3,7 @@
 //! One last command creates a user with their login and their groups. So an interrupted import
 //! leaves no incomplete user, and a repeated one never has to change an existing user.
 
+use super::CONCURRENCY;
 use super::{QuotaBytes, profile, quota};
 use crate::access_keys::all_keys;
 use console::Console;
@@ -17,9 +18,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use tokio::sync::Mutex;
-
-/// How many users or groups are changed concurrently, so that they share Raft commits.
-pub(super) const CONCURRENCY: usize = 32;
 
 /// The last batch of an interrupted import can still be running when the next import begins.
 static TURN: Mutex<()> = Mutex::const_new(());

@@ -69,6 +69,12 @@ pub struct Node {
     _access: Option<AsyncChannel>,
 }
 
+/// Why one attempt to read a block has failed.
+pub(crate) enum ReadFailure {
+    WrongHash,
+    Unreadable(String),
+}
+
 impl Node {
     /// Runs a command that talks to the node. `socket` is connected to the `backup` service.
     pub fn run<T>(socket: Channel, command: impl AsyncFnOnce(&Self) -> Result<T>) -> Result<T> {
@@ -359,8 +365,8 @@ impl Node {
                     self.read_failures.set(0);
                     return Ok(Ok(bytes));
                 }
-                Err(None) => reason = BlockError::Damaged.to_string(),
-                Err(Some(error)) => {
+                Err(ReadFailure::WrongHash) => reason = BlockError::Damaged.to_string(),
+                Err(ReadFailure::Unreadable(error)) => {
                     reason = error;
                     if self.read_failures.get() < READ_FAILURES_MAX {
                         sleep(RETRY_DELAY).await;
@@ -378,13 +384,13 @@ impl Node {
         Ok(Err(format!("block {:?}: {reason}", block.id)))
     }
 
-    /// One attempt of [`Node::read_block`]. The inner error is `None` if the hash is wrong.
+    /// One attempt of [`Node::read_block`].
     pub(crate) async fn try_read_block(
         &self,
         key: &HashKey,
         block: &BlockRef,
         recheck: bool,
-    ) -> Result<std::result::Result<Vec<u8>, Option<String>>> {
+    ) -> Result<std::result::Result<Vec<u8>, ReadFailure>> {
         let call = BlockCall::Open {
             block: *block,
             next: None,
@@ -401,11 +407,11 @@ impl Node {
             (Ok(_), _) => return Err(unexpected()),
             (Err(error), _) => Err(error.to_string()),
         };
-        let is_intact =
-            |bytes: &Vec<u8>| *blake3::keyed_hash(&key.0, bytes).as_bytes() == block.id.0;
-        Ok(bytes
-            .map_err(Some)
-            .and_then(|bytes| Some(bytes).filter(is_intact).ok_or(None)))
+        Ok(match bytes {
+            Ok(bytes) if *blake3::keyed_hash(&key.0, &bytes).as_bytes() == block.id.0 => Ok(bytes),
+            Ok(_) => Err(ReadFailure::WrongHash),
+            Err(why) => Err(ReadFailure::Unreadable(why)),
+        })
     }
 
     /// Those of `blocks` that no reachable node has. Reads no contents.

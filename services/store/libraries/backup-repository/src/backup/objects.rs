@@ -80,7 +80,10 @@ pub(super) async fn copy_objects(
             .zip(&mut sources)
             .flat_map(|((one, ..), source)| {
                 let key = one.bucket.hash_key;
-                source.take_small_blocks().map(move |block| (key, block))
+                source
+                    .take_small_blocks()
+                    .into_iter()
+                    .map(move |block| (key, block))
             });
         read_ahead::copy(node, repository, blocks).await?;
         for ((one, snapshot, copy, bookmark), source) in batch.iter_mut().zip(sources) {
@@ -210,9 +213,13 @@ impl Copier<'_> {
     /// Copies versions from the node, up to and including those of the key `last`.
     async fn copy_until(&mut self, chunks: &mut Chunks, last: Option<&str>) -> Result<()> {
         while let Some(version) = self.source.next_until(last).await? {
-            let key = self.bucket.hash_key;
-            let blocks = self.source.take_small_blocks().map(|block| (key, block));
-            read_ahead::copy(self.node, self.repository, blocks).await?;
+            // Only the first version of a page finds any.
+            let blocks = self.source.take_small_blocks();
+            if !blocks.is_empty() {
+                let key = self.bucket.hash_key;
+                let blocks = blocks.into_iter().map(|block| (key, block));
+                read_ahead::copy(self.node, self.repository, blocks).await?;
+            }
             let parts = self.copy_content(&version).await?;
             self.deploys.note_saved(&version.key);
             self.progress.versions += 1;

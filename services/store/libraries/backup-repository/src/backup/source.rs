@@ -97,8 +97,8 @@ impl<'a> Source<'a> {
     }
 
     /// The blocks of the current page that can be read ahead. Each is returned once.
-    pub(super) fn take_small_blocks(&mut self) -> impl Iterator<Item = BlockRef> {
-        self.small_blocks.drain(..)
+    pub(super) fn take_small_blocks(&mut self) -> Vec<BlockRef> {
+        std::mem::take(&mut self.small_blocks)
     }
 
     /// The next version, unless its key comes after `last`.
