@@ -10,7 +10,7 @@ use crate::receivers::Webhook;
 use events::{Duty, message};
 use outside::Tls;
 use protocol::metadata::request::{ForgetEvents, NextEvents};
-use protocol::metadata::{Call, DELIVERY_DUTY, Event, EventId, Metadata, Request, reply};
+use protocol::metadata::{Call, DELIVERY_DUTY, DUTY_MS, Event, EventId, Metadata, Request, reply};
 use protocol::text::count;
 use runtime::{Bus, Link};
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ use tokio::time::{Instant, sleep};
 pub(crate) struct Timing {
     /// The polling interval while no event is pending.
     pub(crate) poll_interval: Duration,
+    /// The same, until the first event.
+    pub(crate) first_poll_interval: Duration,
     /// The delay after a failure. It doubles with each further failure.
     pub(crate) backoff: Duration,
     /// The upper limit of `backoff`.
@@ -40,11 +42,21 @@ impl Timing {
     pub(crate) fn production() -> Self {
         Self {
             poll_interval: Duration::from_secs(1),
+            first_poll_interval: Duration::from_secs(1),
             backoff: Duration::from_secs(1),
             backoff_max: Duration::from_secs(60),
             response_timeout: Duration::from_secs(30),
             drain_timeout: Duration::from_secs(2),
             removal_interval: Duration::from_secs(1),
+        }
+    }
+
+    /// For a receiver of alerts. Most never get an event, and each poll asks other homes. So they
+    /// poll only as often as they renew their duty.
+    pub(crate) fn for_alert_receiver() -> Self {
+        Self {
+            first_poll_interval: Duration::from_millis(DUTY_MS / 3),
+            ..Self::production()
         }
     }
 }
@@ -101,12 +113,13 @@ impl Delivery {
 
     /// Runs until the process exits.
     pub(crate) async fn run(mut self) {
+        let mut poll_interval = self.timing.first_poll_interval;
         loop {
             match self.deliver_page().await {
-                Ok(true) => {}
+                Ok(true) => poll_interval = self.timing.poll_interval,
                 Ok(false) => {
                     self.backoff = self.timing.backoff;
-                    sleep(self.timing.poll_interval).await;
+                    sleep(poll_interval).await;
                 }
                 Err(RetryLater) => {
                     sleep(self.backoff).await;

@@ -93,9 +93,10 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         let metadata = Rc::new(Link::in_scope(bus.clone(), "metadata", EVENTS));
         supervisor.ready(protocol::text::count(receivers.len(), "receiver"))?;
         for receiver in receivers {
-            let (metadata, timing) = (metadata.clone(), Timing::production());
+            let (metadata, mut timing) = (metadata.clone(), Timing::production());
             let network = (bus.clone(), tls.clone());
             if alerts.iter().any(|name| name == receiver.name()) {
+                timing = Timing::for_alert_receiver();
                 let (receiver, alert_timing) = (receiver.clone(), AlertTiming::production());
                 let (network, metadata) = (network.clone(), metadata.clone());
                 let alerts = Alerts::new(receiver, network, metadata, holder, timing, alert_timing);

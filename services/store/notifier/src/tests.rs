@@ -92,6 +92,31 @@ fn events_are_posted_in_order_over_one_connection() {
 }
 
 #[test]
+fn polls_are_rare_until_the_first_event() {
+    check(async |fixture| {
+        let hook = WebhookServer::start(|_| Behaviour::Status(200)).await;
+        let timing = Timing {
+            first_poll_interval: Duration::from_secs(3_600),
+            ..timing()
+        };
+        let wait_for_polls = async |count| {
+            while fixture.polls.get() < count {
+                tokio::time::sleep(timing.poll_interval).await;
+            }
+        };
+        fixture.add_webhook("hook", hook.address, 0, 0);
+        let unused = fixture.start("hook", "-", timing);
+        wait_for_polls(1).await;
+        tokio::time::sleep(10 * timing.poll_interval).await;
+        assert_eq!(fixture.polls.get(), 1);
+        unused.abort();
+        fixture.add_webhook("hook", hook.address, 1, 1);
+        fixture.start("hook", "-", timing);
+        wait_for_polls(10).await;
+    });
+}
+
+#[test]
 fn only_the_notifier_on_duty_delivers() {
     check(async |fixture| {
         let hook = WebhookServer::start(|_| Behaviour::Status(200)).await;

@@ -30,6 +30,7 @@ use tokio::task::JoinHandle;
 pub(super) fn timing() -> Timing {
     Timing {
         poll_interval: Duration::from_millis(5),
+        first_poll_interval: Duration::from_millis(5),
         backoff: Duration::from_millis(2),
         backoff_max: Duration::from_millis(20),
         response_timeout: Duration::from_secs(120),
@@ -43,6 +44,8 @@ pub(super) fn timing() -> Timing {
 pub(super) struct Fixture {
     /// Pending events, by webhook.
     waiting: RefCell<BTreeMap<String, BTreeMap<EventId, Event>>>,
+    /// How many NextEvents calls metadata has received.
+    pub(super) polls: Cell<u32>,
     /// How many ForgetEvents calls metadata has received.
     pub(super) removals: Cell<u32>,
     /// The number of upcoming calls that metadata executes but does not respond to: it closes the
@@ -153,6 +156,7 @@ impl Fixture {
         let mut all = self.waiting.borrow_mut();
         match operation {
             Operation::NextEvents { webhook } => {
+                self.polls.set(self.polls.get() + 1);
                 let waiting = all.entry(webhook).or_default();
                 let events = waiting.iter().take(EVENTS_PAGE_MAX);
                 let events = events.map(|(id, event)| (*id, event.clone()));
