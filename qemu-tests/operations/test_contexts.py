@@ -126,6 +126,32 @@ def test_inspect_gains_nothing(cluster, tmp_path):
         assert "requires the admin role" in refusal(laptop, *line.split())
 
 
+def test_quick_command_overtakes_a_slow_one_in_a_session(other):
+    def frame(number, *words):
+        command = {"words": words, "json": False, "input": None, "role": "Admin"}
+        content = json.dumps({"Command": [number, command]}).encode() + b"\n"
+        return len(content).to_bytes(4, "little") + content
+
+    def receive():
+        return json.loads(session.stdout.read(int.from_bytes(session.stdout.read(4), "little")))
+
+    def next_finished():
+        while (outcome := receive()["Outcome"])[1]["more"]:
+            pass
+        return outcome[0], outcome[1]["status"]
+
+    command, metadata = [*other.ssh_command(), "root@127.0.0.1", "context-session-1"], other.pid("metadata")
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as session:
+        assert "Ready" in receive()
+        os.kill(metadata, signal.SIGSTOP)
+        try:
+            os.write(session.stdin.fileno(), frame(0, "bucket", "list") + frame(1, "help"))
+            assert next_finished() == (1, 0)
+        finally:
+            os.kill(metadata, signal.SIGCONT)
+        assert next_finished() == (0, 0)
+
+
 def test_sites_functions_and_services_use_local_files(cluster, laptop):
     (laptop.home / "site").mkdir()
     files = {f"{number}.bin": os.urandom(3**number) for number in range(15)} | {"index.html": b"hello"}

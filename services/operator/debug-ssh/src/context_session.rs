@@ -4,12 +4,13 @@ use crate::Server;
 use crate::command_line::CommandLine;
 use crate::console::failure;
 use crate::interactive_session::Input;
-use crate::login::Login;
+use crate::login::{Login, Response};
 use crate::session_output::SessionOutput;
+use futures_util::{StreamExt, stream};
 use protocol::apps::TUNNEL;
 use protocol::inspect::OperatorCommand;
 use protocol::stream::Frames;
-use ssh_tunnel::{FRAME_BYTES_MAX, Frame, Greeting, unpack};
+use ssh_tunnel::{FRAME_BYTES_MAX, Frame, Greeting, commands_max, unpack};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -31,7 +32,8 @@ pub(crate) async fn run(
     output: &SessionOutput,
     inputs: mpsc::Receiver<Input>,
 ) {
-    let (commands, packets) = (mpsc::channel(1), mpsc::channel(PACKETS_MAX));
+    let commands = mpsc::channel(commands_max(login.role));
+    let packets = mpsc::channel(PACKETS_MAX);
     // Concurrently, because the connection writes nothing while the queue of inputs is full.
     let Err(why) = tokio::select! {
         end = read_frames(inputs, commands.0, packets.0) => end,
@@ -43,7 +45,7 @@ pub(crate) async fn run(
 
 async fn read_frames(
     mut inputs: mpsc::Receiver<Input>,
-    commands: mpsc::Sender<OperatorCommand>,
+    commands: mpsc::Sender<(usize, OperatorCommand)>,
     packets: mpsc::Sender<Vec<u8>>,
 ) -> End {
     let mut frames = Frames::default();
@@ -51,7 +53,9 @@ async fn read_frames(
         frames.push(&bytes);
         while let Some(frame) = frames.next().or(Err(INVALID))? {
             match unpack(frame).or(Err(INVALID))? {
-                (Frame::Command(command), _) => commands.try_send(command).or(Err(INVALID))?,
+                (Frame::Command(number, command), _) => {
+                    commands.try_send((number, command)).or(Err(INVALID))?
+                }
                 // `run_tunnel` reports a failure.
                 (Frame::Tunnel, packet) => drop(packets.send(packet.into()).await),
                 _ => return Err(INVALID.into()),
@@ -68,7 +72,7 @@ async fn run_commands(
     server: &Server,
     login: &Login,
     output: &SessionOutput,
-    mut commands: mpsc::Receiver<OperatorCommand>,
+    mut commands: mpsc::Receiver<(usize, OperatorCommand)>,
 ) -> End {
     let help = login.command(vec!["help".into()], false, None);
     let probe = async { server.console.ask(help).await.recv().await };
@@ -81,28 +85,34 @@ async fn run_commands(
         .send_frame(&Frame::Ready(Greeting { node, role }), &[])
         .await;
     let mut previous = Vec::new();
-    while let Some(OperatorCommand {
-        words, json, input, ..
-    }) = commands.recv().await
-    {
+    let run = |(number, command): (usize, OperatorCommand)| {
+        let (words, json) = (command.words, command.json);
         // Otherwise `logs --follow` and `node install` would fill the log.
         let is_repeated = words == previous || words.iter().take(2).eq(["install", "piece"]);
         previous.clone_from(&words);
-        let mut response = login
-            .run(&server.console, CommandLine { words, json }, input)
-            .await;
-        if is_repeated {
-            response.skip_log();
+        async move {
+            let line = CommandLine { words, json };
+            let mut response = login.run(&server.console, line, command.input).await;
+            if is_repeated {
+                response.skip_log();
+            }
+            forward(response, number, output).await;
         }
-        let mut has_more = true;
-        while has_more {
-            let chunk = response.next().await;
-            let chunk = chunk.unwrap_or_else(|| failure("the response is incomplete"));
-            has_more = chunk.more;
-            output.send_frame(&Frame::Outcome(chunk), &[]).await;
-        }
-    }
+    };
+    let commands = stream::poll_fn(|context| commands.poll_recv(context));
+    commands.for_each_concurrent(commands_max(role), run).await;
     Err(LEFT.into())
+}
+
+/// Sends the response to the command with this number.
+async fn forward(mut response: Response, number: usize, output: &SessionOutput) {
+    let mut has_more = true;
+    while has_more {
+        let chunk = response.next().await;
+        let chunk = chunk.unwrap_or_else(|| failure("the response is incomplete"));
+        has_more = chunk.more;
+        output.send_frame(&Frame::Outcome(number, chunk), &[]).await;
+    }
 }
 
 async fn run_tunnel(

@@ -25,10 +25,11 @@ pub const FRAME_BYTES_MAX: usize = 6 * protocol::wire::MESSAGE_BYTES_MAX;
 pub enum Frame {
     /// The node's first frame: its `console` service responds.
     Ready(Greeting),
-    /// One command at a time. The node replaces its role with that of the key.
-    Command(OperatorCommand),
-    /// A part of the response.
-    Outcome(Outcome),
+    /// A command, with a number that no other running one has; see [`commands_max`]. The node
+    /// replaces its role with that of the key.
+    Command(usize, OperatorCommand),
+    /// A part of the response to the command with this number.
+    Outcome(usize, Outcome),
     /// The payload is a packet of the [`Tunnel`]. The first one starts the job.
     Tunnel,
     /// The node's last frame, with the reason.
@@ -65,6 +66,15 @@ pub enum Target {
     ImportLock,
     /// Replaces the addresses that `importer` may connect to.
     OldStores(std::collections::BTreeSet<String>),
+}
+
+/// How many commands a session may run at a time. Each takes memory in debug-ssh, and only `apply`
+/// needs several.
+pub fn commands_max(role: Role) -> usize {
+    match role {
+        Role::Inspect => 1,
+        Role::Admin => 16,
+    }
 }
 
 /// A header in one line, followed by a payload.

@@ -4,12 +4,14 @@
 use super::{Address, Context, spawn};
 use crate::control::{RESPONSE_TIMEOUT, UNKNOWN_COMMAND};
 use protocol::inspect::{OperatorCommand, Outcome};
-use ssh_tunnel::{FRAME_BYTES_MAX, Frame, Greeting, SESSION_COMMAND, Tunnel, encode, read};
+use ssh_tunnel::{
+    FRAME_BYTES_MAX, Frame, Greeting, SESSION_COMMAND, Tunnel, commands_max, encode, read,
+};
 use std::io::{self, PipeReader, PipeWriter, Write};
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 /// ssh must survive Ctrl-C, because some commands clean up on the node. It exits at the end of its
 /// input.
@@ -43,10 +45,13 @@ pub enum HostKeys {
 /// A session on a node.
 pub struct Login {
     input: Arc<Input>,
-    /// Locked for the whole of a command.
-    outcomes: Mutex<Receiver<Outcome>>,
+    free_slots: Mutex<Vec<Slot>>,
+    slot_freed: Condvar,
     pub(super) tunnel: Arc<Tunnel>,
 }
+
+/// The right to run one command: its number, and the chunks of its response.
+type Slot = (usize, Receiver<Outcome>);
 
 /// The standard input of ssh, until the login is dropped.
 struct Input(Mutex<Option<PipeWriter>>);
@@ -82,11 +87,14 @@ impl Login {
             }
         };
         let input = Arc::new(Input(Some(input).into()));
-        let (sender, (outcomes, received)) = (input.clone(), mpsc::sync_channel(1));
+        let channels = (0..commands_max(greeting.role)).map(|_| mpsc::sync_channel(1));
+        let (outcomes, received): (Vec<_>, Vec<_>) = channels.unzip();
+        let sender = input.clone();
         let tunnel = Tunnel::new(move |packet| sender.send(&Frame::Tunnel, packet));
         let login = Self {
             input,
-            outcomes: received.into(),
+            free_slots: Vec::from_iter(received.into_iter().enumerate()).into(),
+            slot_freed: Condvar::new(),
             tunnel: tunnel.clone(),
         };
         let lost = format!(
@@ -106,10 +114,34 @@ impl Login {
         command: OperatorCommand,
         on_progress: Option<fn(&str)>,
     ) -> Result<(u8, String), String> {
-        let outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.take_slot();
+        let response = self.call_in(&slot, command, on_progress);
+        let free = self.free_slots.lock();
+        free.unwrap_or_else(PoisonError::into_inner).push(slot);
+        self.slot_freed.notify_one();
+        response
+    }
+
+    fn take_slot(&self) -> Slot {
+        let mut locked = self.free_slots.lock();
+        loop {
+            let mut free = locked.unwrap_or_else(PoisonError::into_inner);
+            if let Some(slot) = free.pop() {
+                return slot;
+            }
+            locked = self.slot_freed.wait(free);
+        }
+    }
+
+    fn call_in(
+        &self,
+        (number, outcomes): &Slot,
+        command: OperatorCommand,
+        on_progress: Option<fn(&str)>,
+    ) -> Result<(u8, String), String> {
         self.tunnel.failure().map_or(Ok(()), Err)?;
         self.input
-            .send(&Frame::Command(command), &[])
+            .send(&Frame::Command(*number, command), &[])
             .map_err(|error| error.to_string())?;
         let mut text = String::new();
         while let Ok(chunk) = outcomes.recv_timeout(RESPONSE_TIMEOUT) {
@@ -147,14 +179,14 @@ impl Input {
 fn receive(
     output: &PipeReader,
     tunnel: &Arc<Tunnel>,
-    outcomes: &SyncSender<Outcome>,
+    outcomes: &[SyncSender<Outcome>],
 ) -> Option<String> {
     loop {
         match read(output, FRAME_BYTES_MAX).ok()? {
-            (Frame::Outcome(chunk), _) => outcomes.send(chunk).ok()?,
+            (Frame::Outcome(number, chunk), _) => outcomes.get(number)?.send(chunk).ok()?,
             (Frame::Tunnel, packet) => drop(tunnel.receive(&packet).ok()?),
             (Frame::Ended(why), _) => return Some(why),
-            (Frame::Ready(_) | Frame::Command(_), _) => return None,
+            (Frame::Ready(_) | Frame::Command(..), _) => return None,
         }
     }
 }
