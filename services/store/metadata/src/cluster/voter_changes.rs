@@ -374,6 +374,10 @@ impl Executor {
                     .is_none_or(|last| last.elapsed() >= TRANSFER_INTERVAL);
                 if due {
                     state.transfer = Some(Instant::now());
+                    let _pause = match shard {
+                        0 => self.service.registry_lease.pause_changes().await,
+                        _ => None,
+                    };
                     group.transfer(*raft_id).await?;
                 }
             }

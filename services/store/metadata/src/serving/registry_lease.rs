@@ -36,7 +36,7 @@
 //!   takes step 4.
 //! - A leader that is replaced after step 1 does not know the leases that its successor grants.
 //!   Those for an older revision were requested before the commit. So it also waits until they have
-//!   expired, and then takes step 4.
+//!   expired, and then takes step 4. A planned transfer avoids this delay by pausing changes first.
 //! - Clocks may run at rates that differ by [`MARGIN_PERCENT`] percent.
 //! - A standalone node needs no lease.
 
@@ -44,13 +44,13 @@ use crate::error::unavailable;
 use crate::proposer::{Failure, Leader, Proposer, search_deadline, unexpected};
 use metadata_raft::{Consensus, Group, Shard};
 use protocol::metadata::scope::members::{APPLICATION_PREFIX, IDENTITY_PREFIX};
-use protocol::metadata::{Call, Change, MetadataError, Operation, ROLE_PREFIX, scope};
+use protocol::metadata::{Call, Change, MetadataError, Operation, ROLE_PREFIX, Reply, scope};
 use protocol::peers::{LEASE_MS, PeersAnswer, PeersCall, RENEWAL_INTERVAL_MS};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Notify, RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, Notify, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_millis(LEASE_MS);
@@ -62,6 +62,8 @@ const LEASE_WITH_MARGIN: Duration = Duration::from_millis(LEASE_MS * (100 + MARG
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a call waits for the lease, or for a revision that its caller already knows.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a transfer waits for changes. A change waits for one lease at most, unless it fails.
+const PAUSE_TIMEOUT: Duration = LEASE_WITH_MARGIN.saturating_add(Duration::from_secs(1));
 
 /// This node's lease. On the leader of shard 0, also the leases of the other nodes.
 pub(crate) struct RegistryLease {
@@ -74,6 +76,8 @@ pub(crate) struct RegistryLease {
     drains: Cell<u64>,
     /// The number of the last complete drain. Locked during a drain.
     last_drain: Mutex<u64>,
+    /// Each change of the registry holds a read lock until it is acknowledged.
+    changes: RwLock<()>,
     /// Locked while the leader asks for confirmations, so that waiting changes share the next round.
     confirming: Mutex<()>,
     /// When this node's lease expires.
@@ -132,6 +136,7 @@ impl RegistryLease {
             admitted_writes: RwLock::new(()),
             drains: Cell::new(0),
             last_drain: Mutex::new(0),
+            changes: RwLock::new(()),
             confirming: Mutex::new(()),
             until: Cell::new(None),
             renewed: Notify::new(),
@@ -408,12 +413,36 @@ impl RegistryLease {
         PeersAnswer::Done
     }
 
-    /// After a change of the registry: waits until no node uses a revision before the current one.
+    /// Runs a change of the registry, and waits until no node uses the registry as it was before.
+    pub(crate) async fn change(
+        &self,
+        commit: impl AsyncFnOnce() -> Result<Reply, Failure>,
+    ) -> Result<Reply, Failure> {
+        let _in_progress = self.changes.read().await;
+        let outcome = commit().await;
+        // These errors promise nothing. Others do: "no such key" may answer a repeated deletion.
+        if !matches!(
+            outcome,
+            Err(Failure::NotLeader(_) | Failure::Failed(MetadataError::Unavailable(_)))
+        ) {
+            self.propagate_change().await?;
+        }
+        outcome
+    }
+
+    /// Before a transfer of the leadership: waits for the changes in progress, and holds back new
+    /// ones. A former leader needs seconds to acknowledge a change, and a caller of release 0.3
+    /// waits for only one. `None` after [`PAUSE_TIMEOUT`].
+    pub(crate) async fn pause_changes(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        timeout(PAUSE_TIMEOUT, self.changes.write()).await.ok()
+    }
+
+    /// Waits until no node uses a revision before the current one.
     ///
     /// # Errors
     /// [`MetadataError::Unavailable`]: the change has taken effect, but some nodes may still use an
     /// older revision.
-    pub(crate) async fn propagate_change(&self) -> Result<(), MetadataError> {
+    async fn propagate_change(&self) -> Result<(), MetadataError> {
         self.drain_writes().await;
         if self.proposer.is_alone() {
             return Ok(());

@@ -373,20 +373,20 @@ impl Service {
                     hash_key,
                     locked,
                 };
-                let outcome = self.buckets.create(bucket).await;
-                self.propagate_change(outcome).await?
+                let create = async || self.buckets.create(bucket).await;
+                self.registry_lease.change(create).await?
             }
             Operation::PutVersioning { name, versioning } => {
-                let outcome = self.buckets.put_versioning(name, versioning).await;
-                self.propagate_change(outcome).await?
+                let put = async || self.buckets.put_versioning(name, versioning).await;
+                self.registry_lease.change(put).await?
             }
             Operation::ListLockedVersions { bucket, after } => {
                 self.list_locked_versions(bucket, after).await?
             }
             Operation::EmptyBucket { name, user } => self.empty_bucket(name, user).await?,
             Operation::DeleteBucket { name } => {
-                let outcome = self.delete_bucket(&name).await;
-                self.propagate_change(outcome).await?
+                let delete = async || self.delete_bucket(&name).await;
+                self.registry_lease.change(delete).await?
             }
             _ => return Err(refused("no such operation").into()),
         })
@@ -540,14 +540,13 @@ impl Service {
 
     /// Commits a change of the registry.
     async fn register(&self, change: AnyChange, basis: Basis) -> Result<Reply, Failure> {
-        let proposed = async {
+        let propose = async || {
             let _admitted = self.registry_lease.admit().await;
             self.admit(basis)?;
             let registry = self.proposer.registry();
             self.proposer.propose_locally(registry, change).await
         };
-        let outcome = proposed.await;
-        self.propagate_change(outcome).await
+        self.registry_lease.change(propose).await
     }
 
     /// Checks that recently swept blocks have been stored again.
@@ -561,18 +560,6 @@ impl Service {
             }
         }
         Ok(())
-    }
-
-    /// Waits until no node uses the registry as it was before the change.
-    async fn propagate_change(&self, outcome: Result<Reply, Failure>) -> Result<Reply, Failure> {
-        // These errors promise nothing. Others do: "no such key" may answer a repeated deletion.
-        if !matches!(
-            outcome,
-            Err(Failure::NotLeader(_) | Failure::Failed(MetadataError::Unavailable(_)))
-        ) {
-            self.registry_lease.propagate_change().await?;
-        }
-        outcome
     }
 }
 

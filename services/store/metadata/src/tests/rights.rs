@@ -207,6 +207,32 @@ fn change_succeeds_during_a_transfer_of_the_leadership() {
     }
 }
 
+/// The calls attract the leadership. Like those of release 0.3, they wait for one second.
+#[test]
+fn planned_transfer_delays_no_acknowledgement() {
+    World::run(14, 1, |world| async move {
+        let [leader, caller, _] = cluster_with_key(&world).await;
+        let proposer = world.node(&caller).parts.service.proposer.clone();
+        let change_until_redirected = async |series: u64| {
+            tokio::time::sleep(Duration::from_millis(70 * series)).await;
+            for number in 0..200 {
+                let ask = PeersCall::Ask {
+                    client: protocol::metadata::scope::KEYS.into(),
+                    call: new_key(&format!("k{series}-{number}")).into(),
+                };
+                let links = proposer.peer_links();
+                match links.call(&leader, &ask, Duration::from_secs(1)).await {
+                    Ok(PeersAnswer::Asked(answer)) => drop(answer.result.unwrap()),
+                    Ok(PeersAnswer::NotLeader { .. }) => return,
+                    other => panic!("{other:?}"),
+                }
+            }
+            panic!("{leader} still leads");
+        };
+        futures_util::future::join_all([0, 1, 2, 3].map(&change_until_redirected)).await;
+    });
+}
+
 #[test]
 fn former_leader_outlasts_the_lease_of_an_unreachable_node() {
     World::run(12, 1, |world| async move {
