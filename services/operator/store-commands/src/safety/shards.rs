@@ -23,7 +23,8 @@ impl<'a> Assessor<'a> {
             ..Losses::default()
         };
         for shard in shards {
-            let voters = shard.current.iter();
+            // Not only the current voters: one that is behind may be the last way to a majority.
+            let voters = shard.voters.iter().filter(|one| self.has_responded(**one));
             let zones = voters.filter_map(|number| self.zone_of(*number));
             for zone in zones.collect::<BTreeSet<&str>>() {
                 if !shard.keeps_majority_without(|number| self.zone_of(number) == Some(zone)) {
@@ -42,9 +43,7 @@ impl<'a> Assessor<'a> {
             let zones = Vec::from_iter(zones.collect::<BTreeSet<&str>>());
             // A reachable voter elsewhere lacks only the newest entries, which are in the backlog.
             let is_elsewhere = |zone, number: &u64| {
-                let node = health.numbered(*number);
-                node.is_some_and(|node| node.silent.is_none())
-                    && self.zone_of(*number) != Some(zone)
+                self.has_responded(*number) && self.zone_of(*number) != Some(zone)
             };
             if let [zone] = zones[..]
                 && !shard.voters.iter().any(|number| is_elsewhere(zone, number))
@@ -187,6 +186,11 @@ impl<'a> Assessor<'a> {
             })
         };
         join_names(numbers.into_iter().map(name))
+    }
+
+    fn has_responded(&self, number: u64) -> bool {
+        let node = self.health.numbered(number);
+        node.is_some_and(|node| node.silent.is_none())
     }
 
     fn zone_of(&self, number: u64) -> Option<&'a str> {

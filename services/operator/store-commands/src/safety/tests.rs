@@ -281,6 +281,17 @@ fn shard_that_would_not_survive_a_loss_is_not_safe() {
 }
 
 #[test]
+fn voter_that_is_behind_is_needed_once_another_is_offline() {
+    // The leader, n1, has not noticed yet that n2 is gone.
+    let mut health = cluster(&["a", "b", "c"]);
+    take_offline(&mut health, 2);
+    for shard in &mut health.shards {
+        shard.current = vec![1];
+    }
+    assert_eq!(Vec::from_iter(assess(&health).service.zones), ["a", "c"]);
+}
+
+#[test]
 fn copies_in_one_zone_are_lost_together() {
     let health = cluster(&["lille", "lille", "lille"]);
     check(
