@@ -10,7 +10,7 @@ use crate::receivers::Webhook;
 use events::{Duty, message};
 use outside::Tls;
 use protocol::metadata::request::{ForgetEvents, NextEvents};
-use protocol::metadata::{Call, DELIVERY_DUTY, DUTY_MS, Event, EventId, Metadata, Request, reply};
+use protocol::metadata::{Call, DELIVERY_DUTY, Event, EventId, Metadata, Request, reply};
 use protocol::text::count;
 use runtime::{Bus, Link};
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl Timing {
     /// poll only as often as they renew their duty.
     pub(crate) fn for_alert_receiver() -> Self {
         Self {
-            first_poll_interval: Duration::from_millis(DUTY_MS / 3),
+            first_poll_interval: Duty::RENEW_INTERVAL,
             ..Self::production()
         }
     }

@@ -7,9 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time between two renewals.
-const RENEW_INTERVAL: Duration = Duration::from_millis(DUTY_MS / 3);
-
 /// This process's view of a lease.
 pub struct Duty {
     metadata: Rc<Link<Metadata>>,
@@ -21,6 +18,9 @@ pub struct Duty {
 }
 
 impl Duty {
+    /// The time between two renewals.
+    pub const RENEW_INTERVAL: Duration = Duration::from_millis(DUTY_MS / 3);
+
     /// `holder` is a random number that identifies this process.
     pub fn new(metadata: Rc<Link<Metadata>>, name: String, holder: u64) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl Duty {
     pub async fn hold(&mut self) -> Result<bool, String> {
         if self
             .renewed_at
-            .is_none_or(|at| at.elapsed() >= RENEW_INTERVAL)
+            .is_none_or(|at| at.elapsed() >= Self::RENEW_INTERVAL)
         {
             self.take(String::new()).await?;
         }
