@@ -9,6 +9,7 @@ and the clients, which see no failure.
 import re
 import socket
 import time
+from pathlib import Path
 
 import pytest
 
@@ -164,6 +165,19 @@ def test_service_without_heartbeats_is_killed(home):
         lambda: home.services()["hostile-0"]["last_reason"] == "hang", 120, "a service without heartbeats is killed"
     )
     home.wait_until_serving()
+
+
+def test_closed_log_does_not_keep_the_orchestrator_busy(home):
+    start_with(home, [manifest(home, 0, "close-the-log", "s3-frontend")])
+    wait_until(lambda: not Path(f"/proc/{home.pid('hostile-0')}/fd/2").is_symlink(), 60, "the log is closed")
+    counters = Path(f"/proc/{home.pid('orchestrator')}/io")
+
+    def read_calls():
+        return int(re.search(r"syscr: (\d+)", counters.read_text())[1])
+
+    before = read_calls()
+    time.sleep(2)
+    assert read_calls() - before < 500
 
 
 WRONG_MANIFESTS = {

@@ -5,7 +5,7 @@
 
 use super::Attempt;
 use crate::context::{Context, DESCRIPTORS_MAX};
-use crate::sys;
+use crate::sys::{self, Arg};
 use protocol::Channel;
 use protocol::bus::{BusError, Connect, ConnectCall};
 use protocol::channel::ReceiveBuffer;
@@ -124,6 +124,10 @@ pub(super) const ATTEMPTS: &[Attempt] = &[
             .supervisor
             .failed("it was asked to fail")
             .map_err(|_| Errno::PIPE)
+    }),
+    Attempt::code("close-the-log", "", |_| {
+        let close = |number| sys::call(libc::SYS_close, &[Arg::Number(number)]).map(drop);
+        close(1).and(close(2))
     }),
     Attempt::code("never-ready", "", |context| {
         context.wait_for_stop();

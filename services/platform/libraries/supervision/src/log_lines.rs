@@ -1,7 +1,7 @@
 //! Splits the bytes of a process's log pipe into lines of bounded length.
 
 use rustix::io::Errno;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 /// A longer line is split here.
 const LINE_BYTES_MAX: usize = 4_096;
@@ -9,21 +9,41 @@ const LINE_BYTES_MAX: usize = 4_096;
 /// not block its supervisor.
 const BYTES_PER_ITERATION_MAX: usize = 64 * 1024;
 
-/// The bytes of the incomplete last line.
-#[derive(Default)]
+/// The supervisor's end of a log pipe.
 pub(crate) struct LogLines {
+    /// `None` once all writers have closed it.
+    pipe: Option<OwnedFd>,
+    /// The bytes of the incomplete last line.
     partial: Vec<u8>,
 }
 
 impl LogLines {
-    /// Reads the available bytes from a non-blocking pipe and passes each complete line to `line`.
-    pub(crate) fn read(&mut self, pipe: &OwnedFd, mut line: impl FnMut(String)) {
+    /// `pipe` must be non-blocking.
+    pub(crate) fn new(pipe: OwnedFd) -> Self {
+        Self {
+            pipe: Some(pipe),
+            partial: Vec::new(),
+        }
+    }
+
+    pub(crate) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.pipe.as_ref().map(AsFd::as_fd)
+    }
+
+    /// Reads the available bytes and passes each complete line to `line`.
+    pub(crate) fn read(&mut self, mut line: impl FnMut(String)) {
         let mut buffer = [0; 4_096];
         let mut total = 0;
-        while total < BYTES_PER_ITERATION_MAX {
+        while total < BYTES_PER_ITERATION_MAX
+            && let Some(pipe) = &self.pipe
+        {
             let count = match rustix::io::read(pipe, &mut buffer) {
                 Err(Errno::INTR) => continue,
-                Ok(0) | Err(_) => return,
+                Err(_) => return,
+                Ok(0) => {
+                    self.pipe = None;
+                    return;
+                }
                 Ok(count) => count,
             };
             total += count;
@@ -61,8 +81,8 @@ mod tests {
         let (read, write) = pipe_with(PipeFlags::NONBLOCK).unwrap();
         rustix::io::write(&write, &[b'x'; 10_000]).unwrap();
         rustix::io::write(&write, b"\nplain\n\x1b[2Jevil").unwrap();
-        let (mut lines, mut seen) = (LogLines::default(), Vec::new());
-        lines.read(&read, |line| seen.push(line));
+        let (mut lines, mut seen) = (LogLines::new(read), Vec::new());
+        lines.read(|line| seen.push(line));
         lines.flush(|line| seen.push(line));
         let lengths: Vec<usize> = seen.iter().map(String::len).collect();
         assert_eq!(

@@ -11,6 +11,7 @@ use protocol::channel::{MessageError, ReceiveBuffer};
 use protocol::start::{ProcessMessage, Start, SupervisorMessage};
 use protocol::text::os_error;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use rustix::process::Signal;
 use sandbox_profiles::{Child, Verdict, Watch};
@@ -20,7 +21,8 @@ use std::time::{Duration, Instant};
 
 /// A process that is not ready after this time is killed.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// A process that reports a failure has this long to exit before it is killed.
+/// A process that reports a failure has this long to exit before it is killed. SIGKILL is repeated
+/// at the same interval.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of messages and trapped calls handled per process in one loop iteration, so
 /// that a flood from one process does not starve the others.
@@ -46,14 +48,13 @@ pub enum Event {
     Ended(Reason),
 }
 
-/// A spawned process.
+/// A spawned process. A descriptor that has hung up is closed at once: it would end every wait of
+/// the supervisor until the process has exited.
 pub(crate) struct Running {
     child: Child,
     /// The supervisor's end of the start channel.
-    start: Channel,
-    /// The supervisor's end of the log pipe.
-    log: OwnedFd,
-    lines: LogLines,
+    start: Option<Channel>,
+    log: LogLines,
     cgroup: Cgroup,
     /// The cgroup's OOM kill count at spawn time: earlier processes used the same cgroup.
     memory_kills: u64,
@@ -84,9 +85,8 @@ impl Running {
         let now = Instant::now();
         Self {
             child,
-            start,
-            log,
-            lines: LogLines::default(),
+            start: Some(start),
+            log: LogLines::new(log),
             memory_kills: cgroup.memory_kills(),
             cgroup,
             ready: false,
@@ -133,8 +133,8 @@ impl Running {
         order: &SupervisorMessage,
         descriptors: &[BorrowedFd<'_>],
     ) -> Result<(), MessageError> {
-        self.start
-            .send_message::<Start>(order, descriptors, SendFlags::DONTWAIT)
+        let start = self.start.as_ref().ok_or(MessageError::Send(Errno::PIPE))?;
+        start.send_message::<Start>(order, descriptors, SendFlags::DONTWAIT)
     }
 
     /// Asks it to exit, and kills it at `kill_at`. A second call may only bring that time forward.
@@ -161,13 +161,13 @@ impl Running {
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let watch = self.child.watch.as_ref().map(|watch| watch.as_fd());
-        let always = [
-            self.child.pidfd.as_fd(),
-            self.start.as_fd(),
-            self.log.as_fd(),
+        let all = [
+            Some(self.child.pidfd.as_fd()),
+            self.start.as_ref().map(AsFd::as_fd),
+            self.log.descriptor(),
+            self.child.watch.as_ref().map(Watch::as_fd),
         ];
-        always.into_iter().chain(watch)
+        all.into_iter().flatten()
     }
 
     /// The time at which it counts as hung, or must be killed.
@@ -193,7 +193,7 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) -> Option<Reason> {
-        if !self.has_events() {
+        if !has_events(self.descriptors()) {
             self.check_deadlines(now);
             return None;
         }
@@ -206,15 +206,8 @@ impl Running {
         // Messages and log lines that arrived before the exit are reported before it.
         self.read_messages(now, buffer, events, trace);
         self.read_log(events);
-        self.lines.flush(|line| events.push(Event::Line(line)));
+        self.log.flush(|line| events.push(Event::Line(line)));
         Some(self.exit_reason.take().unwrap_or(reason))
-    }
-
-    /// Whether any descriptor needs attention. True after an error.
-    fn has_events(&self) -> bool {
-        let watch = |descriptor| PollFd::from_borrowed_fd(descriptor, PollFlags::IN);
-        let mut set: Vec<_> = self.descriptors().map(watch).collect();
-        poll(&mut set, Some(&Timespec::default())) != Ok(0)
     }
 
     /// Answers the system calls that the seccomp filter passes to the supervisor. The first one
@@ -231,7 +224,7 @@ impl Running {
     ) {
         for _ in 0..EVENTS_PER_ITERATION_MAX {
             let watch = self.child.watch.as_ref();
-            if !watch.is_some_and(|watch| is_readable(watch.as_fd())) {
+            if !watch.is_some_and(|watch| has_events([watch.as_fd()])) {
                 return;
             }
             self.read_messages(now, buffer, events, trace);
@@ -249,6 +242,7 @@ impl Running {
                         events.push(Event::Line(format!("warn: denied system call: {call}")));
                     }
                 }
+                Ok(Verdict::Ended) => self.child.watch = None,
                 Ok(_) => {}
                 // The caller died before the response; its pidfd reports the exit.
                 Err(_) => return,
@@ -273,11 +267,12 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) {
+        let mut has_hung_up = false;
         for _ in 0..EVENTS_PER_ITERATION_MAX {
-            match self
-                .start
-                .receive_message::<Start, ProcessMessage>(buffer, RecvFlags::DONTWAIT)
-            {
+            let Some(start) = &self.start else {
+                return;
+            };
+            match start.receive_message::<Start, ProcessMessage>(buffer, RecvFlags::DONTWAIT) {
                 Ok(Some((ProcessMessage::Ready { about }, _))) if !self.ready => {
                     self.ready = true;
                     self.since = now;
@@ -312,9 +307,11 @@ impl Running {
                 Ok(Some((ProcessMessage::Crashed { container }, _))) => {
                     self.container_crashes.record(&container, now)
                 }
-                // A hang-up: the process is exiting or has exited. A process that only closed its
-                // channel sends no heartbeat and is detected as hung.
-                Ok(None) => return,
+                // Linux reports a reset once, before the messages that are still queued.
+                Ok(None) if !has_hung_up => has_hung_up = true,
+                // The process is exiting or has exited. A process that only closed its channel
+                // sends no heartbeat and is detected as hung.
+                Ok(None) => self.start = None,
                 Err(error) if error.would_block() => return,
                 Err(error) => {
                     self.kill(Reason::InvalidMessage(error.to_string()));
@@ -325,8 +322,7 @@ impl Running {
     }
 
     fn read_log(&mut self, events: &mut Vec<Event>) {
-        self.lines
-            .read(&self.log, |line| events.push(Event::Line(line)));
+        self.log.read(|line| events.push(Event::Line(line)));
     }
 
     fn check_deadlines(&mut self, now: Instant) {
@@ -339,8 +335,18 @@ impl Running {
         }
         if self.kill_at.is_some_and(|at| at <= now) {
             self.send_kill();
+            // A process that waits for a disk exits late, so both deadlines must move on.
+            self.kill_at = Some(now + EXIT_TIMEOUT);
+            self.last_heartbeat = now;
         }
     }
+}
+
+/// Whether any descriptor is readable or has hung up. True after an error.
+fn has_events<'a>(descriptors: impl IntoIterator<Item = BorrowedFd<'a>>) -> bool {
+    let watch = |descriptor| PollFd::from_borrowed_fd(descriptor, PollFlags::IN);
+    let mut set: Vec<_> = descriptors.into_iter().map(watch).collect();
+    poll(&mut set, Some(&Timespec::default())) != Ok(0)
 }
 
 /// The system call's name, with the arguments that select the operation.
