@@ -4,14 +4,17 @@ Both programs run the same commands, and each response must have every field tha
 program returns.
 """
 
+import hashlib
 import json
 import re
 import subprocess
 import time
+from pathlib import Path
 
 import pytest
 
 from console import console_options
+from guests import cached
 from home import REPOSITORY, Home, program, wait_until
 from ports import free_port
 from replicated import shell_image
@@ -218,6 +221,16 @@ def run_script(script, built, directory):
         return outputs
 
 
+def released_outputs(script, built, directory):
+    """The result of `run_script` for a released program. Its unoptimised build is slow, so it runs
+    again only after a change of this file."""
+    def record(cache):
+        (cache / "outputs.json").write_text(json.dumps(run_script(script, built, directory)))
+
+    version = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:16]
+    return json.loads((cached(f"outputs-{commit_of(built)}-{version}", record) / "outputs.json").read_text())
+
+
 def test_comparison_finds_missing_fields_and_changed_types():
     released = {"nodes": [{"name": "a", "bytes": 1}], "safe": True}
     assert differences(released, {"nodes": [{"name": "b", "bytes": 0.5, "new": 1}], "safe": False}, "") == []
@@ -228,7 +241,7 @@ def test_comparison_finds_missing_fields_and_changed_types():
 
 def test_commands_keep_their_status_and_json_form(old_program, tmp_path):
     script = SCRIPTS[commit_of(old_program)]
-    released = run_script(script, old_program, tmp_path / "released")
+    released = released_outputs(script, old_program, tmp_path / "released")
     current = run_script(script, program(), tmp_path / "current")
     statuses = [{line: status for line, (status, _) in outputs.items()} for outputs in (released, current)]
     assert statuses[0] == statuses[1]

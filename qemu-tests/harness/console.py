@@ -259,7 +259,8 @@ CLIPPED = """[...document.querySelectorAll(".identity-name, .badge, .tabs a, .da
 def check_view(page, name):
     """Checks that the view fits phone and desktop screens, and passes the accessibility checks
     in both colour schemes."""
-    page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
+    if not page.evaluate("'axe' in window"):
+        page.evaluate((JAVASCRIPT / "node_modules/axe-core/axe.min.js").read_text())
     variants = [(380, "dark"), (1400, "light")]
     for width, scheme in [(380, "light"), (1400, "dark"), *variants] if PICTURES else variants:
         page.set_viewport_size({"width": width, "height": 800})
