@@ -125,12 +125,9 @@ def begin_login(user, site):
     return user.page
 
 
-@pytest.mark.parametrize(
-    "kinds",
-    [pytest.param([Apache], id="apache"), pytest.param([Apache, Gitea, Synapse], id="all", marks=pytest.mark.long)],
-)
-def test_one_login_opens_applications_for_members_only(cluster, invite, kinds):
-    home, sites, mail = cluster[0], [kind(cluster) for kind in kinds], Dovecot(cluster)
+@pytest.mark.long
+def test_one_login_opens_applications_for_members_only(cluster, invite):
+    home, sites, mail = cluster[0], [kind(cluster) for kind in (Apache, Gitea, Synapse)], Dovecot(cluster)
     ana = invite("ana", "ana@home.test")
     home.run_json("user", "group", "add", "staff", "ana")
     log_out(ana)

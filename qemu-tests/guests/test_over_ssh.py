@@ -10,10 +10,11 @@ from subprocess import PIPE, Popen
 import pytest
 
 from guests import HTTPD, archive, counter_in, get, image, install
-from home import USERS, Home, wait_until
+from home import Home, wait_until
 from ports import free_port
 from registry import Registry
 from ssh import Keys, SshHome, server_command
+from variants import UNPRIVILEGED_THEN_ROOT
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +33,7 @@ def upload(directory, files):
     return path
 
 
-@pytest.mark.parametrize("user", USERS)
+@pytest.mark.parametrize("user", UNPRIVILEGED_THEN_ROOT)
 def test_server_is_installed_updated_restored_and_removed(keys, user, tmp_path):
     address, file = f"127.0.0.1:{free_port()}", tmp_path / "image.tar"
     with SshHome.start(keys=keys, user=user) as node:

@@ -19,7 +19,6 @@ from laptop import Laptop
 from logins import log_in, new_user
 from ports import free_port
 from replicated import SHELL, append_and_sync, output, shell_image
-from variants import long
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="containers and volumes need root")
 
@@ -282,7 +281,8 @@ def fill(laptop, home):
     return key
 
 
-@pytest.mark.parametrize("is_interrupted", [False, long(True)])
+@pytest.mark.long
+@pytest.mark.parametrize("is_interrupted", [False, True])
 def test_laptop_rebuilds_a_cluster_of_three(tmp_path, is_interrupted):
     laptop = Laptop(tmp_path)
     directory, secrets = laptop.home / "home", laptop.home / "secrets.toml"

@@ -96,6 +96,7 @@ def test_owner_creates_shares_undeletes_and_publishes(home, log_in):
     owner.sees("Log in")
 
 
+@pytest.mark.long
 def test_large_upload_resumes_after_a_lost_connection(home, bucket, log_in, tmp_path):
     user, body, sent = log_in(home), bytes_of(17 * MIB), []
 

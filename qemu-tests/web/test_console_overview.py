@@ -105,6 +105,7 @@ def three_homes(cluster):
     return cluster[0]
 
 
+@pytest.mark.long
 def test_operator_installs_loses_a_home_and_replaces_it(log_in, wiki):
     with Cluster() as cluster:
         first, address = three_homes(cluster), f"127.0.0.1:{free_port()}"

@@ -278,6 +278,7 @@ def test_operator_invites_groups_and_suspends_users(home, open_tab):
     assert [user["name"] for user in home.run_json("user", "list", "--search", "dora")["users"]] == []
 
 
+@pytest.mark.long
 def test_user_goes_from_the_invitation_to_a_site_on_their_own_domain(world, open_tab, tmp_path, report):
     domain, started = "www.choir.test", time.monotonic()
     user = open_tab(url=world.home.run_json("user", "invite", "fay", "--quota", "50MB")["link"])

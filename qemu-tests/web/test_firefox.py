@@ -18,6 +18,7 @@ OPTIONS = ["--https", "127.0.0.1:443", "--console", "0.0.0.0:3909"]
 PAGE = "<!doctype html><h1>Choir</h1>"
 
 
+@pytest.mark.long
 def test_member_publishes_a_site_and_opens_several_hosts(tmp_path):
     page, downloaded = tmp_path / "index.html", tmp_path / "downloads/index.html"
     page.write_text(PAGE)

@@ -115,6 +115,7 @@ def test_no_site_answers_for_the_console(cluster, outside):
         assert "cluster" in cluster[1].trousseau("site", "domain", "add", domain, "--site", "blog").stderr
 
 
+@pytest.mark.long
 def test_passkey_moves_to_the_new_address_and_any_node(cluster, router, user):
     page, old = user.page, cluster[0].ready["console"].replace("127.0.0.1", "localhost")
     add_authenticator(page)
