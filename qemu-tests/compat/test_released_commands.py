@@ -225,7 +225,10 @@ def released_outputs(script, built, directory):
     """The result of `run_script` for a released program. Its unoptimised build is slow, so it runs
     again only after a change of this file."""
     def record(cache):
-        (cache / "outputs.json").write_text(json.dumps(run_script(script, built, directory)))
+        outputs = run_script(script, built, directory)
+        # A cached timeout would fail every later run.
+        assert [line for line, (status, _) in outputs.items() if status] == REFUSED
+        (cache / "outputs.json").write_text(json.dumps(outputs))
 
     version = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:16]
     return json.loads((cached(f"outputs-{commit_of(built)}-{version}", record) / "outputs.json").read_text())

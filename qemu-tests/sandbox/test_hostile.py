@@ -178,6 +178,7 @@ def test_closed_log_does_not_keep_the_orchestrator_busy(home):
     before = read_calls()
     time.sleep(2)
     assert read_calls() - before < 500
+    assert home.services()["hostile-0"]["last_reason"] in ("", "hang"), "it exited instead of closing its log"
 
 
 WRONG_MANIFESTS = {
