@@ -106,8 +106,8 @@ impl Watch {
         poll(&mut listener, Some(&Timespec::default())).map_err(Error::Listener)?;
         let [events] = listener.map(|descriptor| descriptor.revents());
         if !events.contains(PollFlags::IN) {
-            let ended = events.intersects(PollFlags::HUP | PollFlags::ERR);
-            return Ok(if ended {
+            // POLLERR only means that a signal has interrupted the kernel's wait for a lock.
+            return Ok(if events.contains(PollFlags::HUP) {
                 Verdict::Ended
             } else {
                 Verdict::Nothing

@@ -193,7 +193,7 @@ impl Running {
         events: &mut Vec<Event>,
         trace: &mut Option<Tracing>,
     ) -> Option<Reason> {
-        if !has_events(self.descriptors()) {
+        if !has_events(&mut Vec::from_iter(self.descriptors().map(for_reading))) {
             self.check_deadlines(now);
             return None;
         }
@@ -224,7 +224,7 @@ impl Running {
     ) {
         for _ in 0..EVENTS_PER_ITERATION_MAX {
             let watch = self.child.watch.as_ref();
-            if !watch.is_some_and(|watch| has_events([watch.as_fd()])) {
+            if !watch.is_some_and(|watch| has_events(&mut [for_reading(watch.as_fd())])) {
                 return;
             }
             self.read_messages(now, buffer, events, trace);
@@ -342,13 +342,6 @@ impl Running {
     }
 }
 
-/// Whether any descriptor is readable or has hung up. True after an error.
-fn has_events<'a>(descriptors: impl IntoIterator<Item = BorrowedFd<'a>>) -> bool {
-    let watch = |descriptor| PollFd::from_borrowed_fd(descriptor, PollFlags::IN);
-    let mut set: Vec<_> = descriptors.into_iter().map(watch).collect();
-    poll(&mut set, Some(&Timespec::default())) != Ok(0)
-}
-
 /// The system call's name, with the arguments that select the operation.
 fn describe_call(syscall: &str, args: [u64; 6]) -> String {
     let [first, second, third, ..] = args.map(|argument| argument as u32);
@@ -363,7 +356,15 @@ fn describe_call(syscall: &str, args: [u64; 6]) -> String {
 
 /// Whether `descriptor` has something to read now.
 pub fn is_readable(descriptor: BorrowedFd<'_>) -> bool {
-    let mut set = [PollFd::from_borrowed_fd(descriptor, PollFlags::IN)];
-    poll(&mut set, Some(&Timespec::default())).is_ok()
-        && set.iter().any(|one| one.revents().contains(PollFlags::IN))
+    let mut set = [for_reading(descriptor)];
+    has_events(&mut set) && set.iter().any(|one| one.revents().contains(PollFlags::IN))
+}
+
+fn for_reading(descriptor: BorrowedFd<'_>) -> PollFd<'_> {
+    PollFd::from_borrowed_fd(descriptor, PollFlags::IN)
+}
+
+/// Whether any descriptor has an event or has hung up. True after an error.
+fn has_events(set: &mut [PollFd<'_>]) -> bool {
+    poll(set, Some(&Timespec::default())) != Ok(0)
 }
