@@ -27,6 +27,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
@@ -123,38 +124,13 @@ impl Broker {
                 self.request_roster();
                 heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
-            self.wait(supervisor, heartbeat)?;
-            // Init sends policy updates to the bus before anyone else. Reading init's messages
-            // after the calls therefore guarantees that the bus's policy is as new as each
-            // caller's.
-            let mut calls = self.supplies.receive(&mut buffer);
-            while let Some((order, mut descriptors)) = supervisor.order(&mut buffer)? {
-                match order {
-                    SupervisorMessage::Stop => return Ok(()),
-                    SupervisorMessage::Attach { name } if name.starts_with(LISTENER) => {
-                        for (name, listener) in name.split(' ').zip(descriptors) {
-                            self.sockets
-                                .add_listener(name.trim_start_matches(LISTENER), listener);
-                        }
-                    }
-                    SupervisorMessage::Attach { name } => {
-                        // A new process must not receive a response meant for its predecessor.
-                        calls.retain(|(starter, _)| starter.channel_name() != name);
-                        self.attach(&name, descriptors.pop());
-                    }
-                    SupervisorMessage::Packed(grants) => {
-                        self.update(supervisor.update(grants, descriptors)?, built_in)?;
-                    }
-                    // The runtime handles trace messages.
-                    SupervisorMessage::Trace { .. } | SupervisorMessage::Flush => {}
-                }
+            if self.wait(supervisor, heartbeat)?
+                && self
+                    .serve_local(supervisor, built_in, &mut buffer)?
+                    .is_break()
+            {
+                return Ok(());
             }
-            self.remove_exited();
-            self.connections.forward_datagrams(&mut buffer);
-            for (starter, call) in calls {
-                self.answer_supply(starter, call);
-            }
-            self.answer_clients(&mut buffer);
             self.read_membership(&mut buffer);
             self.read_resolver(&mut buffer);
             self.advance_remote_nodes();
@@ -164,12 +140,52 @@ impl Broker {
         }
     }
 
-    fn wait(&self, supervisor: &Supervisor, until: Instant) -> Result<(), Error> {
+    /// Handles the messages, datagrams and hang-ups of this node's processes.
+    fn serve_local(
+        &mut self,
+        supervisor: &Supervisor,
+        built_in: BuiltIn<'_>,
+        buffer: &mut ReceiveBuffer,
+    ) -> Result<ControlFlow<()>, Error> {
+        // Init sends policy updates to the bus before anyone else. Reading init's messages
+        // after the calls therefore guarantees that the bus's policy is as new as each
+        // caller's.
+        let mut calls = self.supplies.receive(buffer);
+        while let Some((order, mut descriptors)) = supervisor.order(buffer)? {
+            match order {
+                SupervisorMessage::Stop => return Ok(ControlFlow::Break(())),
+                SupervisorMessage::Attach { name } if name.starts_with(LISTENER) => {
+                    for (name, listener) in name.split(' ').zip(descriptors) {
+                        self.sockets
+                            .add_listener(name.trim_start_matches(LISTENER), listener);
+                    }
+                }
+                SupervisorMessage::Attach { name } => {
+                    // A new process must not receive a response meant for its predecessor.
+                    calls.retain(|(starter, _)| starter.channel_name() != name);
+                    self.attach(&name, descriptors.pop());
+                }
+                SupervisorMessage::Packed(grants) => {
+                    self.update(supervisor.update(grants, descriptors)?, built_in)?;
+                }
+                // The runtime handles trace messages.
+                SupervisorMessage::Trace { .. } | SupervisorMessage::Flush => {}
+            }
+        }
+        self.remove_exited();
+        self.connections.forward_datagrams(buffer);
+        for (starter, call) in calls {
+            self.answer_supply(starter, call);
+        }
+        self.answer_clients(buffer);
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns whether there is work for [`Self::serve_local`]. On an idle node there is none.
+    fn wait(&self, supervisor: &Supervisor, until: Instant) -> Result<bool, Error> {
         let readable = std::iter::once(supervisor.as_fd())
             .chain(self.supplies.descriptors())
             .chain(self.clients.values().map(AsFd::as_fd))
-            .chain(self.membership.iter().map(AsFd::as_fd))
-            .chain(self.host_names.resolver.iter().map(AsFd::as_fd))
             .chain(self.connections.datagram_descriptors())
             .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
         // poll(2) always reports hang-ups. The bus must not read the data of these connections.
@@ -178,10 +194,15 @@ impl Broker {
             .descriptors()
             .chain(self.connections.descriptors());
         let watched = watched.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::empty()));
+        let mut set = Vec::from_iter(readable.chain(watched));
+        let local_count = set.len();
+        let servers = self.membership.iter().chain(&self.host_names.resolver);
+        set.extend(servers.map(|channel| PollFd::new(channel, PollFlags::IN)));
         let remote_nodes = self.remote_nodes.iter().zip(self.sockets.mesh());
         let sessions = remote_nodes
             .clone()
             .flat_map(|(remote_nodes, listener)| remote_nodes.mesh.poll_set(listener));
+        set.extend(sessions);
         let until = self
             .waiting
             .iter()
@@ -190,7 +211,9 @@ impl Broker {
             .chain(remote_nodes.filter_map(|(remote_nodes, _)| remote_nodes.mesh.deadline()))
             .chain(self.connections.deadline())
             .fold(until, Instant::min);
-        runtime::wait_for(readable.chain(watched).chain(sessions), until).map_err(Error::Poll)
+        runtime::wait_on(&mut set, until).map_err(Error::Poll)?;
+        let mut local = set.iter().take(local_count);
+        Ok(local.any(|one| !one.revents().is_empty()))
     }
 
     /// Applies a changed guest list. A removed guest keeps its connections until it exits.

@@ -237,8 +237,10 @@ pub(crate) fn have_events<'a>(
     events: PollFlags,
 ) -> Vec<bool> {
     let mut set = Vec::from_iter(ends.map(|end| PollFd::from_borrowed_fd(end, events)));
-    // After a failure, the events are still pending in the next iteration.
-    let _ = poll(&mut set, Some(&Timespec::default()));
+    if !set.is_empty() {
+        // After a failure, the events are still pending in the next iteration.
+        let _ = poll(&mut set, Some(&Timespec::default()));
+    }
     set.iter().map(|one| !one.revents().is_empty()).collect()
 }
 

@@ -3,6 +3,7 @@
 
 use super::session::{FirstRecord, Session};
 use super::{Identity, MeshError};
+use crate::connections::have_events;
 use crate::sockets;
 use protocol::addresses::subscriber;
 use protocol::bus::{BusError, Origin, REMOTE_TIMEOUT_MS};
@@ -99,6 +100,10 @@ impl IncomingSessions {
         now: Instant,
     ) -> Problems {
         let mut problems = Vec::new();
+        // accept(2) allocates a socket even if it finds no connection.
+        if have_events(std::iter::once(listener), PollFlags::IN) == [false] {
+            return problems;
+        }
         for _ in 0..ACCEPTS_PER_ITERATION_MAX {
             if self.all.len() >= INCOMING_MAX {
                 break;

@@ -5,7 +5,7 @@ use super::session::Session;
 use protocol::mesh::LinkMessage;
 use rustix::event::PollFd;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 /// The ping interval. Pings also keep NAT mappings alive.
@@ -121,12 +121,21 @@ impl Link {
     }
 
     /// The messages that have arrived, except pings and their replies. An error ends the link.
-    pub(super) fn receive(&mut self, now: Instant) -> Result<Vec<LinkMessage>, MeshError> {
+    /// `has_event` is the result of polling [`Link::socket`] after `now`.
+    pub(super) fn receive(
+        &mut self,
+        has_event: bool,
+        now: Instant,
+    ) -> Result<Vec<LinkMessage>, MeshError> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
         let mut messages = Vec::new();
-        for _ in 0..MESSAGES_PER_ITERATION_MAX {
+        let limit = match has_event || self.session.has_backlog() {
+            true => MESSAGES_PER_ITERATION_MAX,
+            false => 0,
+        };
+        for _ in 0..limit {
             let Some(message) = self.session.receive()? else {
                 break;
             };
@@ -145,8 +154,12 @@ impl Link {
         }
     }
 
+    pub(super) fn socket(&self) -> BorrowedFd<'_> {
+        self.session.as_fd()
+    }
+
     pub(super) fn poll_fd(&self) -> PollFd<'_> {
-        PollFd::from_borrowed_fd(self.session.as_fd(), self.session.poll_flags())
+        PollFd::from_borrowed_fd(self.socket(), self.session.poll_flags())
     }
 }
 

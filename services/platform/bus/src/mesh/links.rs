@@ -9,11 +9,12 @@ use super::link::{Attempt, Link, PING_INTERVAL};
 use super::peer::Peer;
 use super::session::Session;
 use super::topology::Topology;
+use crate::connections::have_events;
 use crate::sockets::{INTERNET_V4, source_for, stable_ipv6_address};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::mesh::{LinkMessage, View};
 use protocol::paths::{ADDRESSES_MAX, AddressBook, Contact, OnlyRelay, Path, Paths};
-use rustix::event::PollFd;
+use rustix::event::{PollFd, PollFlags};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -181,8 +182,10 @@ impl Links {
     /// other messages with their senders.
     pub(super) fn receive(&mut self, now: Instant) -> Vec<(NodeKey, LinkMessage)> {
         let (mut received, mut has_any_failed) = (Vec::new(), false);
+        let sockets = self.peers.values().flat_map(Peer::links).map(Link::socket);
+        let mut events = have_events(sockets, PollFlags::IN).into_iter();
         for (key, peer) in &mut self.peers {
-            let (messages, has_failed) = peer.receive(now);
+            let (messages, has_failed) = peer.receive(&mut events, now);
             received.extend(messages.into_iter().map(|message| (*key, message)));
             has_any_failed |= has_failed;
             let has_relay = || self.topology.relayed_route(key).is_some();

@@ -235,9 +235,17 @@ impl Peer {
     }
 
     /// Reads all links, and closes those that have failed. Also returns whether any has failed.
-    pub(super) fn receive(&mut self, now: Instant) -> (Vec<LinkMessage>, bool) {
+    /// Takes one of `events` for each of [`Peer::links`]; see [`Link::receive`].
+    pub(super) fn receive(
+        &mut self,
+        mut events: impl Iterator<Item = bool>,
+        now: Instant,
+    ) -> (Vec<LinkMessage>, bool) {
         let mut messages = Vec::new();
-        let read = |link: &mut Link| link.receive(now).map(|new| messages.extend(new)).is_ok();
+        let read = |link: &mut Link| {
+            let received = link.receive(events.next() != Some(false), now);
+            received.map(|new| messages.extend(new)).is_ok()
+        };
         let has_failed = self.retain_links(now, read);
         (messages, has_failed)
     }

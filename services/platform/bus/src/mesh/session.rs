@@ -208,6 +208,11 @@ impl Session {
         self.tls.send_close_notify();
     }
 
+    /// Whether [`Session::receive`] has work even if the socket has no input.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.frames.is_empty() || self.tls.wants_write()
+    }
+
     /// The events to poll for.
     pub(crate) fn poll_flags(&self) -> PollFlags {
         match self.tls.wants_write() {
