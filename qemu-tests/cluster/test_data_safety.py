@@ -69,10 +69,11 @@ def test_replication_lag_is_reported_without_an_alert():
             cluster = wait_for_cluster(home, lambda _: True)
             assert len(far.blocks()) < 8
             assert not cluster["safe"] and "No single failure" not in cluster["summary"], cluster["summary"]
-        # The small block overtakes the large ones.
+        # The small block overtakes the large ones. Either replica can be the last to store it.
         cluster = wait_for_cluster(
             near,
             lambda cluster: cluster["state"] == "catching up"
+            and blocks_behind(cluster)[2] == 0
             and all(lag["bytes"] % (4 * MIB) == 0 for lag in cluster["in_one_zone"]),
         )
         assert "MiB written in the last" in cluster["summary"] and "in zone z0 only" in cluster["summary"]
