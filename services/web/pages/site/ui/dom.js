@@ -51,6 +51,19 @@ export function styled(element, properties) {
   return element;
 }
 
+/**
+ * Calls `action` some time after `element` has entered the page, unless it has left by then. A view enters when its slowest part has loaded.
+ * @param {Element} element @param {number} delayMs @param {() => unknown} action
+ */
+export function afterShown(element, delayMs, action) {
+  const observer = new ResizeObserver(() => {
+    if (!element.isConnected) return;
+    observer.disconnect();
+    setTimeout(() => element.isConnected && action(), delayMs);
+  });
+  observer.observe(element);
+}
+
 let lastId = 0;
 export const uniqueId = () => `id-${++lastId}`;
 

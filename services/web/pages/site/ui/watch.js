@@ -1,7 +1,7 @@
 // Content that follows the node's state. An update changes only what differs, so the focus, a text
 // selection and open details stay.
 
-import {flatten, h} from "./dom.js";
+import {afterShown, flatten, h} from "./dom.js";
 import {date} from "./format.js";
 import {errorText, notice} from "./messages.js";
 import {t} from "./translation.js";
@@ -50,13 +50,7 @@ export async function watch(seconds, load, render) {
     setTimeout(poll, seconds * 1000);
   };
   redraw();
-  // The page may still wait for its other parts.
-  const observer = new ResizeObserver(() => {
-    if (!box.isConnected) return;
-    observer.disconnect();
-    setTimeout(poll, seconds * 1000);
-  });
-  observer.observe(box);
+  afterShown(box, seconds * 1000, poll);
   return Object.assign(box, {redraw});
 }
 

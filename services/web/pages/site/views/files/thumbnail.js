@@ -1,7 +1,7 @@
 // The picture beside a file's name: an icon for its kind, which a thumbnail replaces for an image.
 
 import {base64, presign} from "../../s3.js";
-import {h, icon} from "../../ui.js";
+import {afterShown, h, icon} from "../../ui.js";
 
 /** A larger image is not downloaded for a list. A photo has a small copy in its first bytes. */
 const WHOLE_BYTES_MAX = 1 << 20, EXIF_BYTES_MAX = 68 << 10;
@@ -23,10 +23,10 @@ export const kindOf = key => KINDS.find(([, pattern]) => pattern.test(key))?.[0]
 export function thumbnail(bucket, entry) {
   const kind = entry.isFolder ? "folder" : kindOf(entry.key), box = h("span", {class: `thumbnail kind-${kind}`}, icon(kind));
   const show = async () => {
-    const src = box.isConnected && await source(bucket, entry).catch(() => null); // the icon stays
+    const src = await source(bucket, entry).catch(() => null); // the icon stays
     if (src) h("img", {src, alt: "", onload: event => box.replaceChildren(event.target)});
   };
-  if (kind === "image" && entry.etag) setTimeout(show, DELAY_MS);
+  if (kind === "image" && entry.etag) afterShown(box, DELAY_MS, show);
   return box;
 }
 

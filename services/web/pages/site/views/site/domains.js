@@ -2,7 +2,8 @@
 
 import {command} from "../../session.js";
 import {
-  action, badge, card, copyable, date, emblem, externalLink, field, fill, form, h, hint, identity, nodeMessage, notice, refresh, row, steps, table, translator,
+  action, afterShown, badge, card, copyable, date, emblem, externalLink, field, fill, form, h, hint, identity, nodeMessage, notice, refresh, row, steps,
+  table, translator,
 } from "../../ui.js";
 
 const t = await translator("sites");
@@ -37,7 +38,7 @@ export function domainsCard(bucket, domains) {
     if (current === domains || JSON.stringify(current) !== JSON.stringify(domains)) fill(list, current.map(domain => entry(bucket, domain)));
     domains = current;
     if (!current.some(domain => domain.certificate === "ordering")) return;
-    setTimeout(async () => list.isConnected && show(await domainsOf(bucket).catch(() => [...current])), POLL_MS);
+    afterShown(list, POLL_MS, async () => show(await domainsOf(bucket).catch(() => [...current])));
   }
   show(domains);
   return card({title: t("Domains"), icon: "globe", description: t("Serve this site under your own name, with a free certificate."), actions: add, flush: true}, list);
