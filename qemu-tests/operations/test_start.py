@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import urllib.request
 from pathlib import Path
 
@@ -150,6 +151,14 @@ def test_start_on_a_port_in_use_is_refused(user):
             assert caught.value.status == 1
             assert str(port) in caught.value.log, "the refusal names the address"
         assert not processes_left(home)
+
+
+def test_start_waits_for_a_port_that_is_being_released():
+    """As after a kill: the lock of the data directory is free before the last process has exited."""
+    with Home() as home, socket.create_server(("127.0.0.1", home.port)) as listener:
+        threading.Timer(1, listener.close).start()
+        home.run()
+        home.put("key", b"bytes")
 
 
 def processes_left(home):

@@ -31,7 +31,7 @@ pub(crate) fn open(node: &NodeConfig, mut kept: Vec<OwnedFd>) -> Listeners {
             .iter()
             .position(|one| endpoint_of(one) == Some(endpoint));
         let found = found.map(|at| kept.swap_remove(at));
-        Some((name, found.or_else(|| bus::open_endpoint(endpoint).ok())?))
+        Some((name, found.or_else(|| bus::open_when_free(endpoint).ok())?))
     });
     opened.collect()
 }
@@ -87,7 +87,7 @@ pub(crate) fn add_chosen_web(data: &Path, node: &mut NodeConfig, kept: &mut Vec<
 /// address.
 fn reserve(address: SocketAddr, kept: &mut Vec<OwnedFd>, option: &str) -> bool {
     if !kept.iter().any(|one| address_of(one) == Some(address)) {
-        match bus::listener(address) {
+        match bus::open_when_free(Endpoint::of_listener(option, address)) {
             Ok(listener) => kept.push(listener),
             Err(errno) => {
                 let advice = format!("use --{option} to choose another address");

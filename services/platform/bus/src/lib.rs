@@ -46,7 +46,7 @@ use mesh::{Identity, TlsBackend};
 use remote_nodes::RemoteNodes;
 use router::Router;
 use sockets::Sockets;
-pub use sockets::{listener, open_endpoint};
+pub use sockets::{open_endpoint, open_when_free};
 
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");

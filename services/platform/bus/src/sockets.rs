@@ -42,7 +42,7 @@ pub(crate) const LOOPBACK_TIMEOUT: Timespec = Timespec {
     tv_sec: 5,
     tv_nsec: 0,
 };
-/// How long to wait for membership to release the previous bus process's UDP address.
+/// How long [`open_when_free`] waits.
 const REBIND_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between bind attempts.
 const REBIND_INTERVAL: Timespec = Timespec {
@@ -346,20 +346,38 @@ fn inet_socket(address: &SocketAddr, kind: SocketType) -> Result<OwnedFd, Errno>
     socket_with(family, kind, flags, None)
 }
 
-/// A TCP listener or a UDP socket. Init and the launcher call this, because the bus has no privilege
-/// to bind ports below 1024. The error is a message for the operator.
+/// A TCP listener or a UDP socket. Init calls this, because the bus has no privilege to bind ports
+/// below 1024. The error is a message for the operator.
 pub fn open_endpoint(endpoint: Endpoint) -> Result<OwnedFd, String> {
-    let Endpoint { address, is_udp } = endpoint;
-    let opened = match is_udp {
-        false => listener(address),
-        true => inet_socket(&address, SocketType::DGRAM)
-            .and_then(|socket| bind(&socket, &address).map(|()| socket)),
-    };
-    opened.map_err(|errno| bind_error(endpoint, errno))
+    open(endpoint).map_err(|errno| bind_error(endpoint, errno))
+}
+
+/// Like [`open_endpoint`], but waits for an address that is in use. The processes of a killed node
+/// exit after its lock is released, and a service keeps a socket of the previous bus until it has
+/// noticed that bus's exit.
+pub fn open_when_free(endpoint: Endpoint) -> Result<OwnedFd, Errno> {
+    let until = Instant::now() + REBIND_TIMEOUT;
+    loop {
+        match open(endpoint) {
+            Err(Errno::ADDRINUSE) if Instant::now() < until => {
+                let _ = poll(&mut [], Some(&REBIND_INTERVAL));
+            }
+            opened => return opened,
+        }
+    }
+}
+
+fn open(Endpoint { address, is_udp }: Endpoint) -> Result<OwnedFd, Errno> {
+    if !is_udp {
+        return listener(address);
+    }
+    // Without SO_REUSEADDR, which would let two programs share a UDP address.
+    let socket = inet_socket(&address, SocketType::DGRAM)?;
+    bind(&socket, &address).map(|()| socket)
 }
 
 /// A TCP listener at this address.
-pub fn listener(address: SocketAddr) -> Result<OwnedFd, Errno> {
+fn listener(address: SocketAddr) -> Result<OwnedFd, Errno> {
     let socket = inet_socket(&address, SocketType::STREAM)?;
     // Lets a restarted node bind without waiting for old connections to leave TIME_WAIT.
     sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -368,20 +386,9 @@ pub fn listener(address: SocketAddr) -> Result<OwnedFd, Errno> {
     Ok(socket)
 }
 
-/// Binds a UDP socket. After a restart of the bus, a service holds the old socket until it notices
-/// that the old bus has exited, so this waits for the address. (SO_REUSEADDR would avoid the wait,
-/// but would also let two programs share the address.)
 fn udp_socket(address: SocketAddr) -> Result<OwnedFd, Errno> {
-    let socket = inet_socket(&address, SocketType::DGRAM)?;
-    let until = Instant::now() + REBIND_TIMEOUT;
-    loop {
-        match bind(&socket, &address) {
-            Err(Errno::ADDRINUSE) if Instant::now() < until => {
-                let _ = poll(&mut [], Some(&REBIND_INTERVAL));
-            }
-            bound => return bound.map(|()| socket),
-        }
-    }
+    let is_udp = true;
+    open_when_free(Endpoint { address, is_udp })
 }
 
 /// Creates a Unix listener. `init` ensures that only the node's owner can access its directory.
