@@ -88,10 +88,11 @@ def test_files_are_uploaded_found_moved_downloaded_and_deleted(home, open_tab, t
     ana.upload("plan.svg", PICTURE, "image/svg+xml")
     expect(ana.main.locator(".thumbnail img")).to_have_js_property("naturalWidth", 7)
     # The list is ready long before the rest of its view.
+    ana.go("Buckets")
     unfinished = re.compile("max-uploads")
     ana.page.route(unfinished, lambda route: ana.page.wait_for_timeout(1_000) or route.continue_())
     with ana.page.expect_response(unfinished):
-        ana.page.reload()
+        ana.go("papers")
     expect(ana.main.locator(".thumbnail img")).to_have_js_property("naturalWidth", 7)
     ana.page.unroute(unfinished)
     ana.drop({"plan.svg": "other", "notes.txt": "a" * 1000})
