@@ -3,7 +3,6 @@
 import json
 import socket
 import subprocess
-import threading
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from home import Home, wait_until
 from internet import SERVERS, SERVERS_V6, Internet, entered
 from outside import DOMAIN
 from router import Router
+from serving import serving
 
 LAN_HOST, OWN_PUBLIC = "192.168.7.1", "9.9.5.5"
 SERVER = "hostname >/srv/index.html; httpd -p 127.0.0.1:81 -h /srv; exec httpd -f -p 80 -h /srv"
@@ -32,14 +32,17 @@ RIGHTS += ["--connect", f"web=[{SERVERS_V6}]:27", "--connect", "app=*:8080", "--
 RIGHTS += ["--connect", "*:25", "--connect", "app=*:26"]
 
 
-def serve(listener):
+@contextmanager
+def greeting(listener):
     """Echoes datagrams, or greets each client and keeps its connection open."""
-    with suppress(OSError), ExitStack() as clients:
-        while True:
-            if listener.type == socket.SOCK_DGRAM:
-                listener.sendto(*listener.recvfrom(65536))
-            else:
-                clients.enter_context(listener.accept()[0]).sendall(b"ready")
+    def handle(_):
+        if listener.type == socket.SOCK_DGRAM:
+            listener.sendto(*listener.recvfrom(65536))
+        else:
+            clients.enter_context(listener.accept()[0]).sendall(b"ready")
+
+    with ExitStack() as clients, serving(listener, handle):
+        yield
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +55,7 @@ def node():
                 listeners.append(socket.socket(type=socket.SOCK_DGRAM))
             listeners[-1].bind((address, 123))
             for listener in listeners:
-                threading.Thread(target=serve, args=[stack.enter_context(listener)], daemon=True).start()
+                stack.enter_context(greeting(listener))
         for name, address in {"far": SERVERS, "nas": LAN_HOST, "v6": SERVERS_V6}.items():
             internet.set_records(name, address)
         router.lan.ip(f"address add {OWN_PUBLIC}/32 dev lan", "address add 172.18.0.1/32 dev lan")
@@ -181,8 +184,7 @@ def test_udp_and_hundreds_of_connections_go_out(node):
 def test_own_public_address_leads_only_to_its_site_and_its_listener(node):
     script = f"wget -qO- --header 'Host: shop.web.localhost' http://{OWN_PUBLIC}/; wget -qO- http://{OWN_PUBLIC}:8080/"
     assert shell(node, "app", script).split() == ["web", "web"]
-    with socket.create_server((OWN_PUBLIC, 25)) as other:
-        threading.Thread(target=serve, args=[other], daemon=True).start()
+    with greeting(socket.create_server((OWN_PUBLIC, 25))):
         assert not is_greeted(node, "app", OWN_PUBLIC, 25)
 
 

@@ -2,8 +2,7 @@
 
 import socket
 import struct
-import threading
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import pytest
 
@@ -12,6 +11,7 @@ from home import Home
 from internet import KEY, SERVERS, SERVERS_V6, Internet, entered
 from outside import DOMAIN
 from router import Router
+from serving import serving
 
 LONG_TEXT = " ".join(f'"{letter * 250}"' for letter in "abcd")
 RECORDS = [
@@ -23,11 +23,9 @@ RECORDS = [
 
 
 def greet(listener):
-    with suppress(OSError):
-        while True:
-            with listener.accept()[0] as connection:
-                connection.recv(100)
-                connection.sendall(b"220 ready")
+    with listener.accept()[0] as connection:
+        connection.recv(100)
+        connection.sendall(b"220 ready")
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +35,7 @@ def node():
         for network, port in [(one, port) for one in (internet, router) for port in (25, 26, 80)]:
             with network.entered():
                 listener = socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True)
-            threading.Thread(target=greet, args=[stack.enter_context(listener)], daemon=True).start()
+            stack.enter_context(serving(listener, greet))
         added = "".join(f"add {record}\n" for record in RECORDS)
         internet.run("knsupdate", "-v", "-y", KEY, text=f"server {SERVERS}\nzone {DOMAIN}.\n{added}send\n")
         for name, address in {"mx": SERVERS, "v6": SERVERS_V6, "lan": "192.168.7.1", "lan6": "2a01:9:7::1"}.items():

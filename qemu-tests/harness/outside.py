@@ -10,7 +10,7 @@ import ssl
 import struct
 import tempfile
 import threading
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from email import message_from_bytes, policy
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -20,6 +20,7 @@ from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
 from ports import free_port
+from serving import serving
 
 DOMAIN = "example.test"
 """Each name in this domain has the address 127.0.0.1. Other names do not exist."""
@@ -28,8 +29,8 @@ DOMAIN = "example.test"
 class Outside:
     def __init__(self):
         self._authority = trustme.CA()
-        self._directory = tempfile.TemporaryDirectory()
-        self.authorities = Path(self._directory.name, "authority.pem")
+        self._stack = ExitStack()
+        self.authorities = Path(self._stack.enter_context(tempfile.TemporaryDirectory()), "authority.pem")
         self._authority.cert_pem.write_to_path(str(self.authorities))
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))
@@ -59,18 +60,15 @@ class Outside:
         return ssl.create_default_context(cafile=str(self.authorities))
 
     def __enter__(self):
-        threading.Thread(target=self._serve, daemon=True).start()
+        self._stack.enter_context(serving(self._socket, self._answer))
         return self
 
     def __exit__(self, *_):
-        self._socket.close()
-        self._directory.cleanup()
+        self._stack.close()
 
-    def _serve(self):
-        with suppress(OSError):  # closed
-            while True:
-                query, client = self._socket.recvfrom(512)
-                self._socket.sendto(self._reply(query), client)
+    def _answer(self, listener):
+        query, client = listener.recvfrom(512)
+        listener.sendto(self._reply(query), client)
 
     def _reply(self, query):
         """RFC 1035, 4: echoes the question, with an address for type A and texts for type TXT."""

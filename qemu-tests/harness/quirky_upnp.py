@@ -9,9 +9,11 @@
 import re
 import socket
 import threading
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler
 from socketserver import TCPServer
+
+from serving import serving
 
 GROUP = "239.255.255.250"
 CONNECTIONS = {"/PPP": ("Disconnected", "9.9.0.99"), "/IP": ("Connected", "9.9.0.7")}
@@ -60,19 +62,14 @@ def quirky_upnp(router):
     )
     impostor.bind((impostor_address, 0))
 
-    def answer_searches():
-        with suppress(OSError):  # closed
-            while True:
-                _, client = searches.recvfrom(1500)
-                for sender, port in [(impostor, 1), (responder, server.server_address[1])]:
-                    sender.sendto(
-                        f"HTTP/1.1 200 OK\r\nLOCATION: http://{router_address}:{port}/\r\n\r\n".encode(), client
-                    )
+    def answer_search(listener):
+        _, client = listener.recvfrom(1500)
+        for sender, port in [(impostor, 1), (responder, server.server_address[1])]:
+            sender.sendto(f"HTTP/1.1 200 OK\r\nLOCATION: http://{router_address}:{port}/\r\n\r\n".encode(), client)
 
     server.mappings = set()
-    threading.Thread(target=answer_searches, daemon=True).start()
     threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-    with server, searches, responder, impostor:
+    with server, responder, impostor, serving(searches, answer_search):
         try:
             yield server.mappings
         finally:

@@ -154,7 +154,7 @@ def test_start_on_a_port_in_use_is_refused(user):
 
 
 def test_start_waits_for_a_port_that_is_being_released():
-    """As after a kill: the lock of the data directory is free before the last process has exited."""
+    """After a kill, the lock of the data directory is free before the last process has exited."""
     with Home() as home, socket.create_server(("127.0.0.1", home.port)) as listener:
         threading.Timer(1, listener.close).start()
         home.run()
