@@ -61,7 +61,8 @@ def test_replication_lag_is_reported_without_an_alert():
         writer, far, near = homes
         writer.put("first", b"makes the bucket")
         wait_for_cluster(near, is_healthy)
-        homes.fault(0, 1, rate=4_000_000)
+        for source in (0, 2):  # An audit would fetch the blocks from either node.
+            homes.fault(source, 1, rate=4_000_000)
         for number in range(8):
             writer.put(f"large/{number}", bytes_of(4 * MIB, number))
         writer.put("small", bytes_of(20_000))

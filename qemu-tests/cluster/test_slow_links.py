@@ -1,6 +1,7 @@
 """Uploads, downloads and moves of blocks over slow uplinks."""
 
 import io
+import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -48,8 +49,14 @@ def test_backup_fetches_each_small_block_once(count, tmp_path, report):
     """Half of the blocks are only in the home that has uploaded them."""
     with Homes.of(2, copies=1) as homes, ThreadPoolExecutor(8) as pool:
         (node, uploader), size = homes, 20_000
-        uploader.put("0", bytes_of(size, 0))
-        list(pool.map(lambda number: uploader.put(str(number), bytes_of(size, number)), range(1, count)))
+
+        def uploader_keeps_a_block():
+            """For up to a second after the move, its store also writes to the previous layout."""
+            uploader.put("0", os.urandom(100_000))
+            return uploader.blocks().keys() - node.blocks().keys()
+
+        wait_until(uploader_keeps_a_block, TIMEOUT, "the uploader uses only the new layout")
+        list(pool.map(lambda number: uploader.put(str(number), bytes_of(size, number)), range(count)))
         homes.fault_everywhere(delay=0.015)
         homes.uplink(1, 10 * MBIT)
         before, start = homes.traffic()["sent"][1], time.monotonic()
