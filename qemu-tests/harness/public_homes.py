@@ -34,13 +34,14 @@ class PublicHomes(Cluster):
     def add_router(self, **options):
         return self.stack.enter_context(Router(self.internet, len(self) + 2, **options))
 
-    def add_node(self, router, domain=None, config="", listen="0.0.0.0", address=None):
+    def add_node(self, router, domain=None, config="", listen="0.0.0.0", address=None, data=None):
         """A second node behind a router needs its own `address`."""
         self.router, self.host = router, address or router.node
         self.lan = router.add_host(address) if address else router.lan
         (self.router.directory / "node.toml").write_text(config)
         home = self.add(
             f"z{router.number - 2}",
+            data,
             https=f"{listen}:443",
             http=f"{listen}:80",
             config=self.router.directory / "node.toml",

@@ -3,6 +3,7 @@ not."""
 
 import socket
 import time
+from contextlib import closing
 
 import pytest
 
@@ -10,8 +11,9 @@ from home import Home, wait_until, wait_until_passes
 from internet import Internet
 from multiplexed import Http3
 from outside import DOMAIN
-from public_homes import RFC_2136, public_homes
+from public_homes import PAGE, RFC_2136, public_homes
 from quirky_upnp import quirky_upnp
+from removable_disk import RemovableDisk
 from replicated import findings_of
 from router import Router
 from variants import long
@@ -141,6 +143,27 @@ def test_second_node_behind_a_router_takes_over_its_ports():
         wait_until(lambda: homes.internet.records("s3.club") == both[:1], 60, other.log)
         wait_until(lambda: homes.internet.records("s3.club") == both, 150, second.log)
         assert 443 in open_ports(second)
+
+
+def test_node_with_a_dead_disk_leaves_dns_and_releases_its_ports():
+    with closing(RemovableDisk(2048)) as disk, public_homes() as homes:
+        router = homes.add_router()
+        failed = homes.add_node(router, "club", RFC_2136, data=disk.path / "data")
+        others = [homes.add_home("club", RFC_2136) for _ in range(2)]
+        homes.apply_layout(3)
+        url, addresses = homes.publish(failed)["url"], [home.router.public for home in homes]
+        wait_until(lambda: homes.internet.records("s3.club") == addresses, 60, failed.log)
+
+        # This node has updated the records so far.
+        disk.die()
+        others[0].put("after", b"a write that fails on the dead disk", bucket="photos")
+        wait_until(lambda: homes.internet.records("s3.club") == addresses[1:], 60, failed.log)
+        wait_until(lambda: router.mappings(router.node) == {("tcp", 3901), ("udp", 3901)}, 60, failed.log)
+
+        homes.homes.reverse()  # the first one invites
+        successor = homes.add_node(router, "club", RFC_2136, address=f"192.168.{router.number}.21")
+        wait_until(lambda: homes.internet.records("s3.club") == addresses, 60, successor.log)
+        wait_until(lambda: homes.fetch("--connect-to", f"::{router.public}:", url) == PAGE, 60, successor.log)
 
 
 @pytest.mark.long

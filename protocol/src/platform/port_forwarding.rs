@@ -40,6 +40,9 @@ pub enum ListPorts {
     Mesh,
     /// The last result for each listener of a replicated application.
     Replicated,
+    /// Leaves the ports that any node can serve to another node behind the same router, for half a
+    /// minute. Returns the same as `Last`.
+    Release,
 }
 
 /// One port that the node wants forwarded.

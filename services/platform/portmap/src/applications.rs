@@ -68,10 +68,17 @@ impl Applications {
         replicated.map(|(_, status)| status.clone()).collect()
     }
 
-    pub(crate) async fn keep_open(&self, bus: &Bus, secret: &Secret) -> Infallible {
+    /// While `is_released`, the ports of replicated applications are closed.
+    pub(crate) async fn keep_open(
+        &self,
+        bus: &Bus,
+        secret: &Secret,
+        is_released: impl Fn() -> bool,
+    ) -> Infallible {
         let (mut history, mut mapped) = (History::default(), Vec::new());
         loop {
             let mut wanted = self.wanted.borrow().clone();
+            wanted.retain(|ports| !(ports.is_replicated && is_released()));
             // The other ports must not expire while a large new range is requested.
             wanted.sort_by_key(|ports| ports.range.count);
             let lease_s = lease_s(&wanted);

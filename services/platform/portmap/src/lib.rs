@@ -33,12 +33,12 @@ use protocol::port_forwarding::{ListPorts, PortMapping, PortProblem, Ports};
 use router::{History, Router};
 use runtime::{Bus, Conversations, Given, Serve};
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -171,6 +171,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             history: Mutex::default(),
             last: RefCell::default(),
             optional_results: RefCell::default(),
+            released_at: Cell::default(),
         });
         tokio::task::spawn_local(state.clone().keep_open());
         let update = |mut given: Given| {
@@ -181,8 +182,9 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), runtime::Error> {
             Ok(())
         };
         let conversations = Conversations::of::<Ports, _>(state.clone());
+        let (applications, is_released) = (&state.applications, || state.is_released());
         tokio::select! {
-        never = state.applications.keep_open(&state.bus, &state.secret) => match never {},
+        never = applications.keep_open(&state.bus, &state.secret, is_released) => match never {},
         Err(error) = runtime::answer_door(door, conversations) => Err(error),
         stopped = runtime::supervise_with_updates(&supervisor, || true, update) => stopped,
         }
@@ -200,6 +202,8 @@ struct State {
     last: RefCell<Vec<PortMapping>>,
     /// The result of the last request for each mesh or HTTP/3 port.
     optional_results: RefCell<BTreeMap<Port, PortMapping>>,
+    /// The time of the last [`ListPorts::Release`].
+    released_at: Cell<Option<Instant>>,
 }
 
 impl Serve<Ports> for State {
@@ -221,6 +225,15 @@ impl Serve<Ports> for State {
                 self.renew().await;
                 self.last.borrow().clone()
             }
+            ListPorts::Release => {
+                let was_released = self.is_released();
+                self.released_at.set(Some(Instant::now()));
+                if !was_released {
+                    self.applications.renew_soon();
+                    self.renew().await;
+                }
+                self.last.borrow().clone()
+            }
             ListPorts::Replicated => self.applications.replicated(),
             ListPorts::Mesh => {
                 let results = self.optional_results.borrow();
@@ -235,6 +248,22 @@ impl Serve<Ports> for State {
 }
 
 impl State {
+    fn is_released(&self) -> bool {
+        let released_at = self.released_at.get();
+        released_at.is_some_and(|at| at.elapsed() < RENEW_INTERVAL)
+    }
+
+    /// Opens or renews a port, or closes it if it is released. Those of the mesh stay open, because
+    /// this node may relay for others.
+    async fn request(&self, router: &mut Router<'_>, port: Port) -> Result<(), Failure> {
+        let mut mesh = self.settings.mesh.iter().chain(&self.settings.gossip);
+        if self.is_released() && mesh.all(|socket| socket.port() != port.external) {
+            router.close(port).await;
+            return Err(Failure::Taken);
+        }
+        router.open(port, Lease::Keep).await
+    }
+
     async fn keep_open(self: Rc<Self>) {
         loop {
             self.renew().await;
@@ -281,7 +310,7 @@ impl State {
         if !ip.is_unspecified() && Some(ip) != router.own_address() {
             return;
         }
-        let result = router.open(port, Lease::Keep).await;
+        let result = self.request(router, port).await;
         let status = port_status(port, router.public_address(), result);
         let line = match &status.problem {
             None => "is forwarded to this node".to_owned(),
@@ -305,7 +334,7 @@ impl State {
                 internal: listener.port(),
                 transport: Transport::Tcp,
             };
-            let result = router.open(port, Lease::Keep).await;
+            let result = self.request(router, port).await;
             let mut opened = port_status(port, router.public_address(), result);
             opened.was_forgotten = opened.problem.is_none() && router.history.resets.is_recent();
             all.push(opened);

@@ -59,6 +59,14 @@ impl Homes {
             .filter(move |other| other.zone != node.zone && !node.is_sibling(other))
     }
 
+    /// Whether other nodes with public addresses serve all domains of this one.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        let others = self.others.iter();
+        let public = Vec::from_iter(others.filter(|other| !other.home.addresses.is_empty()));
+        let is_served = |domain| public.iter().any(|one| one.home.domains.contains(domain));
+        !public.is_empty() && self.own.home.domains.iter().all(is_served)
+    }
+
     /// The ports that the router of `node` forwards to other nodes that respond.
     pub(crate) fn sibling_ports(&self, node: &Node) -> BTreeSet<ExternalPort> {
         let siblings = self.all().filter(|other| node.is_sibling(other));
@@ -375,5 +383,18 @@ mod tests {
             .map(|node| &node.name)
             .collect();
         assert_eq!(outside, ["2"]);
+    }
+
+    #[test]
+    fn node_is_replaceable_only_by_a_public_node_of_its_domain() {
+        for (nodes, expected) in [
+            (&["a 9.9.0.1"][..], false),
+            (&["a 9.9.0.1", "a"], false),
+            (&["a 9.9.0.1", "b 9.9.0.2"], false),
+            (&["a 9.9.0.1", "a 9.9.0.1"], true),
+            (&["a 9.9.0.1", "b 9.9.0.2", "a 9.9.0.3"], true),
+        ] {
+            assert_eq!(homes(nodes).is_replaceable(), expected, "{nodes:?}");
+        }
     }
 }

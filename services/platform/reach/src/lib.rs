@@ -5,12 +5,14 @@
 //! provider's credentials. It stores nothing on disk, because old test results are meaningless.
 //!
 //! Modules: [`watch`] runs the periodic checks, [`members`] exchanges requests with other nodes,
-//! [`visitor`] requests a page, and [`homes`] evaluates the results.
+//! [`own_services`] checks this node, [`visitor`] requests a page, and [`homes`] evaluates the
+//! results.
 #![forbid(unsafe_code)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod homes;
 mod members;
+mod own_services;
 mod visitor;
 mod watch;
 

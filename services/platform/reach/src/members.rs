@@ -1,6 +1,7 @@
 //! The client and server for calls between the `reach` services of different nodes.
 
 use crate::homes::{Homes, Node, assumed_router_ports};
+use crate::own_services::OwnServices;
 use crate::visitor::Prober;
 use futures_util::future::{join, join_all};
 use protocol::bus::Accept;
@@ -55,6 +56,7 @@ pub(crate) struct Members {
     /// This node, as reported to the others.
     pub(crate) own: RefCell<Home>,
     pub(crate) ports: RefCell<RouterPorts>,
+    pub(crate) own_services: OwnServices,
     bus: Bus,
     membership: Link<Membership>,
     resolver: Link<Names>,
@@ -71,6 +73,7 @@ impl Members {
         Self {
             own: RefCell::new(own),
             ports: RefCell::default(),
+            own_services: OwnServices::new(bus),
             bus: bus.clone(),
             membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
             resolver: Link::new(bus.clone(), "resolver"),
@@ -255,6 +258,17 @@ impl Members {
         answered.map_err(|error| format!("resolver: {error}"))?.0
     }
 
+    /// A failed node serves no domain and no port. It keeps its addresses, because it needs no store
+    /// to forward the visitors of a home behind carrier-grade NAT.
+    fn report(&self) -> (Home, RouterPorts) {
+        let mut home = self.own.borrow().clone();
+        if self.own_services.have_failed() {
+            home.domains.clear();
+            return (home, RouterPorts::default());
+        }
+        (home, self.ports.borrow().clone())
+    }
+
     fn link(&self, node: &str) -> Rc<Link<Visits>> {
         let new = || Rc::new(Link::on(self.bus.clone(), SERVICE, node));
         let mut links = self.links.borrow_mut();
@@ -280,9 +294,10 @@ impl Serve<Visits> for Members {
         _: Vec<OwnedFd>,
     ) -> (VisitsAnswer, Vec<OwnedFd>) {
         let answer = match call {
-            VisitsCall::Home => VisitsAnswer::Home(self.own.borrow().clone()),
+            VisitsCall::Home => VisitsAnswer::Home(self.report().0),
             VisitsCall::HomeAndPorts => {
-                VisitsAnswer::HomeAndPorts(self.own.borrow().clone(), self.ports.borrow().clone())
+                let (home, ports) = self.report();
+                VisitsAnswer::HomeAndPorts(home, ports)
             }
             VisitsCall::Resolve(host) => {
                 VisitsAnswer::Addresses(self.resolve_locally(host, Source::Dns).await)

@@ -98,11 +98,20 @@ impl Watch {
     /// Discovers the sites, and updates the DNS records to point to them.
     async fn refresh(&self, ports: ListPorts, asked: Asked) -> Homes {
         let mut updates = self.updates.lock().await;
+        self.members.own_services.check().await;
         self.find_own_addresses(ports).await;
         let Some(homes) = self.members.homes(asked).await else {
             return self.homes.borrow().clone();
         };
         let before = self.homes.replace(homes.clone());
+        if self.members.own_services.have_failed() {
+            updates.clear();
+            if self.settings.opens_ports && homes.is_replaceable() {
+                // It is repeated at each refresh.
+                let _ = self.portmap.repeat(&ListPorts::Release).await;
+            }
+            return homes;
+        }
         let routed_at = Instant::now() + ROUTE_DELAY;
         updates.retain(|domain, _| homes.is_updater(domain));
         let domains = &homes.own.home.domains;
