@@ -119,9 +119,10 @@ class Router(Network):
         return host
 
     def mappings(self, host=None):
-        """The protocol and the external port of each IPv4 mapping, or of those to one host."""
+        """The protocol and the external port of each IPv4 mapping, or of those to the same port of
+        one host. For a taken port, PCP grants another, which exists until the node deletes it."""
         rules = self.run("nft", "list", "chain", "inet", "filter", "prerouting_miniupnpd")
-        target = f" .* to {re.escape(host)}:" if host else ""
+        target = rf" .* to {re.escape(host)}:\2\b" if host else ""
         found = re.findall(rf"(0x6|0x11|tcp|udp)\b.* dport (\d+){target}", rules)
         return {("tcp" if protocol in ("0x6", "tcp") else "udp", int(port)) for protocol, port in found}
 
