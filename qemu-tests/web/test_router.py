@@ -3,6 +3,7 @@ not."""
 
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -143,6 +144,33 @@ def test_second_node_behind_a_router_takes_over_its_ports():
         wait_until(lambda: homes.internet.records("s3.club") == both[:1], 60, other.log)
         wait_until(lambda: homes.internet.records("s3.club") == both, 150, second.log)
         assert 443 in open_ports(second)
+
+
+def test_node_that_sees_too_few_others_does_not_keep_their_homes_out_of_dns():
+    def wait_for_records(*addresses):
+        wait_until(lambda: homes.internet.records("s3.club") == list(addresses), 90, homes[-1].log)
+
+    with public_homes() as homes, ThreadPoolExecutor() as pool:
+        first = homes.add_home("club", RFC_2136)
+        wait_for_records("9.9.0.2")
+        token = homes.invitation()
+        homes.invitation = lambda: token
+        first.stop()
+        joining = pool.submit(homes.add_home, "club", RFC_2136)
+        wait_until(lambda: len(homes) == 2 and "reach is ready" in homes[1].log(), 60, "the second node starts")
+        wait_until(lambda: homes[1].trousseau("reach").stdout, 60, "it has sent the updates that are due")
+        records_before_joining = homes.internet.records("s3.club")
+        first.run()
+        second = joining.result()
+        assert records_before_joining == ["9.9.0.2"]
+        wait_until(lambda: second.run_json("reach")["hosts"][0]["reachable"], 90, second.log)
+        wait_for_records("9.9.0.2", "9.9.0.3")
+
+        # The first node does not notice that it has been replaced for a moment.
+        with first.paused("reach"):
+            pool.submit(second.trousseau, "reach")
+            wait_for_records("9.9.0.3")
+        wait_for_records("9.9.0.2", "9.9.0.3")
 
 
 def test_node_with_a_dead_disk_leaves_dns_and_releases_its_ports():

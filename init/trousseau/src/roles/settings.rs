@@ -454,7 +454,7 @@ pub(super) fn names(&Facts { node, .. }: &Facts<'_>) -> names::Settings {
     }
 }
 
-pub(super) fn reach(&Facts { node, .. }: &Facts<'_>) -> reach::Settings {
+pub(super) fn reach(&Facts { node, identity, .. }: &Facts<'_>) -> reach::Settings {
     reach::Settings {
         domains: lowercase(&node.https.domains),
         hosts: lowercase(&public_s3_hosts(node)),
@@ -463,6 +463,7 @@ pub(super) fn reach(&Facts { node, .. }: &Facts<'_>) -> reach::Settings {
         addresses: node.https.public_addresses.clone(),
         opens_ports: !node.https.forwarded_ports().is_empty(),
         updates_records: node.dns.is_some(),
+        is_founder: identity.founder,
     }
 }
 

@@ -45,6 +45,8 @@ pub struct Settings {
     pub opens_ports: bool,
     /// Whether `names` runs.
     pub updates_records: bool,
+    /// Whether this node has created its cluster. Otherwise it is alone until it has joined.
+    pub is_founder: bool,
 }
 
 /// Takes the descriptors, and runs reachability tests until the supervisor stops the process.
@@ -62,7 +64,8 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
     let tls = tls.map_err(|error| Error::Setting("authorities".into(), error.to_string()))?;
     let supervisor = given.finish()?;
     runtime::run(bus, async |bus| {
-        let members = Rc::new(Members::new(&bus, own, Prober::new(bus.clone(), tls)));
+        let visitor = Prober::new(bus.clone(), tls);
+        let members = Rc::new(Members::new(&bus, own, settings.is_founder, visitor));
         let watch = Rc::new(Watch::new(&bus, settings, members.clone()));
         supervisor.ready("")?;
         tokio::task::spawn_local(watch.clone().run());

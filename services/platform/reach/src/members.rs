@@ -57,6 +57,7 @@ pub(crate) struct Members {
     pub(crate) own: RefCell<Home>,
     pub(crate) ports: RefCell<RouterPorts>,
     pub(crate) own_services: OwnServices,
+    is_founder: bool,
     bus: Bus,
     membership: Link<Membership>,
     resolver: Link<Names>,
@@ -69,11 +70,12 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub(crate) fn new(bus: &Bus, own: Home, visitor: Prober) -> Self {
+    pub(crate) fn new(bus: &Bus, own: Home, is_founder: bool, visitor: Prober) -> Self {
         Self {
             own: RefCell::new(own),
             ports: RefCell::default(),
             own_services: OwnServices::new(bus),
+            is_founder,
             bus: bus.clone(),
             membership: Link::in_scope(bus.clone(), "membership", scope::MEMBERS),
             resolver: Link::new(bus.clone(), "resolver"),
@@ -96,7 +98,8 @@ impl Members {
         let count = current.count();
         let own = members.first()?.clone();
         members.retain(|one| one.state.is_up());
-        let is_majority = own.state != MemberState::Left && members.len() * 2 >= count;
+        let is_member = own.state != MemberState::Left && (self.is_founder || all.len() > 1);
+        let is_majority = is_member && members.len() * 2 >= count;
         members.retain(|one| {
             one.key != own.key && one.services.split(' ').any(|name| name == SERVICE)
         });

@@ -113,21 +113,27 @@ impl Watch {
             return homes;
         }
         let routed_at = Instant::now() + ROUTE_DELAY;
-        updates.retain(|domain, _| homes.is_updater(domain));
-        let domains = &homes.own.home.domains;
-        for domain in domains.iter().filter(|domain| homes.is_updater(domain)) {
+        for domain in &homes.own.home.domains {
             let addresses = homes.records(domain);
             let is_up_to_date = |last: &Update| {
                 let should_retry = ports == ListPorts::Fresh && last.error.is_some();
                 last.addresses == addresses && last.next_at > Instant::now() && !should_retry
             };
-            if !updates.get(domain).is_some_and(is_up_to_date) {
+            let is_due = match (homes.is_updater(domain), updates.get(domain)) {
+                (true, last) => !last.is_some_and(is_up_to_date),
+                // This node may have seen too few others, as after its start. The node that
+                // replaces it would not know that the records have changed.
+                (false, Some(last)) => homes.is_majority && last.addresses != addresses,
+                (false, None) => false,
+            };
+            if is_due {
                 if homes.has_new_proxy(domain, &before) {
                     tokio::time::sleep_until(routed_at.into()).await;
                 }
                 updates.insert(domain.clone(), self.update(&homes, domain, addresses).await);
             }
         }
+        updates.retain(|domain, _| homes.is_updater(domain));
         homes
     }
 
