@@ -3,6 +3,7 @@
 //! It packs the relative relocations (`DT_RELR`), whose 1.5 MB every process would read at its
 //! start. It also folds identical functions and constants, as Rust does by default with MSVC: an
 //! appliance keeps the program in memory, and each process has a copy of the relocated constants.
+//! And it aligns the program, so that all processes map the same pages of it.
 
 use std::env;
 use std::path::PathBuf;
@@ -13,9 +14,13 @@ use std::process::Command;
 const GLIBC_MIN: (u32, u32) = (2, 36);
 /// LLD has this option, and GNU ld does not.
 const FOLD_DUPLICATES: &str = "-Wl,--icf=all,--ignore-data-address-equality";
+/// At a page fault, Linux maps the surrounding 64 KiB of addresses. Without this alignment, those
+/// are other parts of the file in each process. It costs 4 of the 28 random bits of the address.
+const ALIGN: &str = "-Wl,-z,max-page-size=65536";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-link-arg-bins={ALIGN}");
     let is_native = env::var("TARGET") == env::var("HOST");
     if is_native && host_glibc().is_some_and(|version| version >= GLIBC_MIN) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");

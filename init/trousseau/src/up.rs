@@ -193,6 +193,8 @@ fn start(
         installed,
         appliance: None,
     };
+    // Parsing the command line has left much free memory in the heap, which both would keep.
+    runtime::heap::trim();
     let forked = sys::fork_into(user.namespaces());
     match forked.map_err(|errno| format!("cannot create namespaces: {errno}. {}", user.advice()))? {
         Some(init) => Ok(Node {
