@@ -3,6 +3,7 @@
 use super::{Assessor, Kind, Level};
 use protocol::cluster::NodeKey;
 use protocol::damage::{Damage, DamagedObject};
+use protocol::health::NodeReport;
 use protocol::message;
 
 /// The subject of the finding.
@@ -10,18 +11,33 @@ pub(crate) const UNREADABLE_BLOCKS: &str = "unreadable blocks";
 /// Longer names are shortened so that messages fit in an alert. `--json` shows them in full.
 const NAME_CHARS_MAX: usize = 200;
 
+fn has_damaged_blocks(node: &NodeReport) -> bool {
+    let usage = node.said.as_ref().and_then(|said| said.usage.as_ref().ok());
+    node.silent.is_none() && usage.is_some_and(|usage| usage.damaged > 0)
+}
+
 impl Assessor<'_> {
-    /// Whether an offline member may have the last intact copy of a damaged block. That can be a
-    /// stray, so the member need not be a replica of the block.
-    pub(super) fn may_need_offline_copy(&self, damage: &Damage) -> bool {
-        let reports = self
-            .health
-            .nodes
-            .iter()
-            .filter(|node| node.silent.is_none());
-        let mut usages = reports.filter_map(|node| node.said.as_ref()?.usage.as_ref().ok());
-        let has_damage = damage.blocks > 0 || usages.any(|usage| usage.damaged > 0);
-        has_damage && self.offline_members().next().is_some()
+    /// Whether the last intact copy of a damaged block may be on an offline member, or be a stray.
+    /// The tallies show neither.
+    pub(super) fn may_need_unknown_copy(&self, damage: &Damage) -> bool {
+        let has_damage = damage.blocks > 0 || self.health.nodes.iter().any(has_damaged_blocks);
+        (has_damage && self.offline_members().next().is_some()) || self.may_need_stray()
+    }
+
+    /// Whether all replicas of a partition have damaged blocks, and there is another member.
+    fn may_need_stray(&self) -> bool {
+        let Some(layout) = &self.health.layout else {
+            return false;
+        };
+        let nodes = self.health.nodes.iter();
+        let members = nodes.filter(|node| self.is_member(&node.key)).count();
+        let is_damaged = |index: &u8| {
+            let holder = layout.placed.holders.get(usize::from(*index));
+            let report = holder.and_then(|holder| self.health.node(&holder.key));
+            report.is_some_and(has_damaged_blocks)
+        };
+        let mut partitions = layout.placed.partitions.iter();
+        partitions.any(|replicas| replicas.len() < members && replicas.iter().all(is_damaged))
     }
 
     fn offline_members(&self) -> impl Iterator<Item = &NodeKey> {

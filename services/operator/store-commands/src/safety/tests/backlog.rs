@@ -201,6 +201,24 @@ fn damaged_objects_are_named_as_plain_text() {
 }
 
 #[test]
+fn stray_may_be_the_last_copy_if_all_replicas_have_damage() {
+    let is_unknown = |replicas: &[u8], damaged: &[usize]| {
+        let mut health = cluster(&["lille", "nantes", "brest"]);
+        let layout = health.layout.as_mut().unwrap();
+        layout.placed.partitions.fill(replicas.into());
+        layout.complete.fill(replicas.into());
+        for node in damaged {
+            let report = health.nodes[*node].said.as_mut().unwrap();
+            report.usage.as_mut().unwrap().damaged = 1;
+        }
+        assess(&Safety::from(health)).data.unknown
+    };
+    assert!(is_unknown(&[0], &[0]) && is_unknown(&[0, 1], &[0, 1]));
+    assert!(!is_unknown(&[0], &[1]) && !is_unknown(&[0, 1], &[0]));
+    assert!(!is_unknown(&[0, 1, 2], &[0, 1, 2]));
+}
+
+#[test]
 fn offline_node_may_have_the_last_copy_of_a_damaged_block() {
     let is_unknown = |damaged, unreadable, is_offline| {
         let mut health = cluster(&["lille", "nantes", "brest"]);
