@@ -1,10 +1,13 @@
 """`--open-ports`: the home router forwards its ports to the node, or `status` reports why it does
 not."""
 
+import os
+import signal
 import socket
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
@@ -192,6 +195,57 @@ def test_node_with_a_dead_disk_leaves_dns_and_releases_its_ports():
         successor = homes.add_node(router, "club", RFC_2136, address=f"192.168.{router.number}.21")
         wait_until(lambda: homes.internet.records("s3.club") == addresses, 60, successor.log)
         wait_until(lambda: homes.fetch("--connect-to", f"::{router.public}:", url) == PAGE, 60, successor.log)
+
+
+@contextmanager
+def crash_loop(home, service):
+    """Kills each new process of a service."""
+    has_ended = threading.Event()
+
+    def kill():
+        while not has_ended.wait(0.2):
+            if pid := home.services()[service]["pid"]:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+
+    with ThreadPoolExecutor() as pool:
+        killer = pool.submit(kill)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        killer.result()
+
+
+@pytest.mark.long
+def test_only_node_with_dns_leaves_the_records_while_its_store_is_down():
+    def wait_for(addresses, is_open):
+        wait_until(lambda: homes.internet.records("s3.club") == addresses, 120, failed.log)
+        wait_until(lambda: (("tcp", 443) in failed.router.mappings(failed.router.node)) == is_open, 120, failed.log)
+
+    with public_homes() as homes:
+        failed, other = homes.add_home("club", RFC_2136), homes.add_home("club")
+        both = [failed.router.public, other.router.public]
+        wait_for(both, is_open=True)
+        with crash_loop(failed, "s3-frontend"):
+            wait_for(both[1:], is_open=False)
+            [finding] = findings_of(failed, "port-forwarding")
+            assert "this node has closed it, because its services are down" in finding["what"]
+        wait_for(both, is_open=True)
+
+
+@pytest.mark.long
+def test_only_public_node_forwards_its_visitors_when_its_disk_is_dead():
+    with closing(RemovableDisk(2048)) as disk, public_homes() as homes:
+        failed = homes.add_node(homes.add_router(), "club", RFC_2136, data=disk.path / "data")
+        others = [homes.add_home("club", RFC_2136, public=f"100.64.3.{number}") for number in (4, 5)]
+        homes.apply_layout(3)
+        url = homes.publish(failed)["url"]
+        disk.die()
+        others[0].put("after", b"a write that fails on the dead disk", bucket="photos")
+        wait_until(lambda: "leaving visitors to the other nodes" in failed.log(), 60, failed.log)
+        wait_until(lambda: homes.fetch("--max-time", "5", url) == PAGE, 60, failed.log)
+        assert homes.internet.records("s3.club") == [failed.router.public]
 
 
 @pytest.mark.long

@@ -1,8 +1,8 @@
 //! The conversations for operators, and the daemons' status reports.
 //!
 //! The control socket and debug-ssh use [`Operator`], which the `console` service serves. That
-//! service uses [`Inspect`] to query `init` and the orchestrator. All of this is for operators and
-//! scripts: nothing in the data path depends on it.
+//! service uses [`Inspect`] to query `init` and the orchestrator, and other services use its scopes.
+//! No request of a client waits for either conversation.
 
 use crate::cluster_settings::{ClusterCall, ClusterReport, SyncCall, SyncReport};
 use crate::config::{ConfigCall, ConfigReport};

@@ -40,8 +40,8 @@ pub enum ListPorts {
     Mesh,
     /// The last result for each listener of a replicated application.
     Replicated,
-    /// Leaves the ports that any node can serve to another node behind the same router, for half a
-    /// minute. Returns the same as `Last`.
+    /// Closes the ports that any node can serve for half a minute, so that clients try another
+    /// address, or another node behind the same router takes them. Returns the same as `Last`.
     Release,
 }
 
@@ -102,6 +102,9 @@ pub enum PortProblem {
     /// The router forwards only ports from 1024 up.
     #[error("the router forbids ports below 1024")]
     LowPort,
+    /// See [`ListPorts::Release`].
+    #[error("this node has closed it, because its services are down")]
+    Released,
 }
 
 impl PortProblem {
@@ -113,6 +116,7 @@ impl PortProblem {
             Self::Taken => message!("router-port-taken" => self),
             Self::SharedAddress => message!("router-shared-address" => self),
             Self::LowPort => message!("router-low-port" => self),
+            Self::Released => message!("port-released" => self),
             _ => self.to_string().into(),
         }
     }

@@ -149,6 +149,10 @@ fn advice(problem: &PortProblem, numbers: &Message) -> Message {
             "Remove the forwarding of port {numbers} in the router's settings, or point it to this node.",
             numbers
         ),
+        PortProblem::Released => message!(
+            "port-released-advice",
+            "`trousseau service list` shows which are down. The port opens again when they run."
+        ),
         PortProblem::SharedAddress => {
             message!(
                 "router-shared-address-advice",

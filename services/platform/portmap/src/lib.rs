@@ -122,6 +122,8 @@ enum Failure {
     Unavailable,
     /// The router forbids ports below 1024.
     LowPort,
+    /// This node has closed the port: see [`ListPorts::Release`].
+    Released,
     /// There is another router between this host and the one that responded.
     DoubleNat,
     /// Any other failure. The text completes a sentence that starts with "the router".
@@ -259,7 +261,7 @@ impl State {
         let mut mesh = self.settings.mesh.iter().chain(&self.settings.gossip);
         if self.is_released() && mesh.all(|socket| socket.port() != port.external) {
             router.close(port).await;
-            return Err(Failure::Taken);
+            return Err(Failure::Released);
         }
         router.open(port, Lease::Keep).await
     }
@@ -367,6 +369,7 @@ fn port_status(port: Port, public: Option<IpAddr>, result: Result<(), Failure>) 
         Err(Failure::NoResponse | Failure::Unsupported) => Some(PortProblem::Silent),
         Err(Failure::Taken | Failure::Unavailable) => Some(PortProblem::Taken),
         Err(Failure::LowPort) => Some(PortProblem::LowPort),
+        Err(Failure::Released) => Some(PortProblem::Released),
         Err(Failure::DoubleNat) => Some(PortProblem::SharedAddress),
         Err(Failure::Other(why)) => Some(PortProblem::Refused(why)),
     };

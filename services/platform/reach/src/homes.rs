@@ -41,6 +41,8 @@ pub(crate) struct Homes {
     pub(crate) others: Vec<Node>,
     /// Whether this node sees at least half of the cluster.
     pub(crate) is_majority: bool,
+    /// The domains that are missing in `own`, because this node's services have failed.
+    pub(crate) withdrawn: Vec<String>,
 }
 
 impl Homes {
@@ -59,12 +61,23 @@ impl Homes {
             .filter(move |other| other.zone != node.zone && !node.is_sibling(other))
     }
 
-    /// Whether other nodes with public addresses serve all domains of this one.
+    /// This node's domains, except those that no node serves any more.
+    pub(crate) fn domains(&self) -> impl Iterator<Item = &String> {
+        let is_served = |domain: &&String| self.serving(domain).next().is_some();
+        let withdrawn = self.withdrawn.iter().filter(is_served);
+        self.own.home.domains.iter().chain(withdrawn)
+    }
+
+    fn serving<'a>(&'a self, domain: &String) -> impl Iterator<Item = &'a Node> + Clone {
+        self.all().filter(|node| node.home.domains.contains(domain))
+    }
+
+    /// Whether other nodes with public addresses serve all withdrawn domains.
     pub(crate) fn is_replaceable(&self) -> bool {
         let others = self.others.iter();
         let public = Vec::from_iter(others.filter(|other| !other.home.addresses.is_empty()));
         let is_served = |domain| public.iter().any(|one| one.home.domains.contains(domain));
-        !public.is_empty() && self.own.home.domains.iter().all(is_served)
+        !public.is_empty() && self.withdrawn.iter().all(is_served)
     }
 
     /// The ports that the router of `node` forwards to other nodes that respond.
@@ -89,25 +102,27 @@ impl Homes {
     }
 
     /// Whether this node updates a domain's records: of all candidates, only the one whose name
-    /// sorts first does.
+    /// sorts first does. A failed node does it only if there is no candidate.
     pub(crate) fn is_updater(&self, domain: &String) -> bool {
-        self.is_majority && self.first_candidate(domain) == Some(&self.own.name)
+        let is_first = match self.first_candidate(domain) {
+            Some(first) => *first == self.own.name,
+            None => self.own.home.updates_records && self.withdrawn.contains(domain),
+        };
+        self.is_majority && is_first
     }
 
     fn first_candidate(&self, domain: &String) -> Option<&String> {
         let candidates = self
-            .all()
-            .filter(|node| node.home.updates_records && node.home.domains.contains(domain));
+            .serving(domain)
+            .filter(|node| node.home.updates_records);
         candidates.map(|node| &node.name).min()
     }
 
     /// Whether this node has to act when `other` fails or its addresses change.
     pub(crate) fn depends_on(&self, other: &Node) -> bool {
-        let (own, theirs) = (&self.own.home.domains, &other.home.domains);
+        let (mut own, theirs) = (self.domains(), &other.home.domains);
         self.own.is_sibling(other)
-            || own
-                .iter()
-                .any(|domain| self.records_depend_on(other, domain))
+            || own.any(|domain| self.records_depend_on(other, domain))
             || theirs
                 .iter()
                 .any(|domain| self.route_depends_on(other, domain))
@@ -120,14 +135,14 @@ impl Homes {
             return self.own.home.updates_records
                 && self.first_candidate(domain) == Some(&other.name);
         }
-        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let serving = self.serving(domain);
         let has_ipv4 = serving.flat_map(Node::reachable).any(|one| one.is_ipv4());
         other.home.domains.contains(domain) || !has_ipv4
     }
 
     /// Whether `https` forwards the domain's visitors to `other`, and another node can replace it.
     fn route_depends_on(&self, other: &Node, domain: &String) -> bool {
-        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let serving = self.serving(domain);
         !self.own.home.domains.contains(domain)
             && serving.clone().count() > 1
             && serving.map(|node| &node.name).min() == Some(&other.name)
@@ -139,7 +154,7 @@ impl Homes {
     ///
     /// A router that forwards a port to no running node is left out while another one has all.
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
-        let serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let serving = self.serving(domain);
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::reachable).collect();
         let is_complete = |address: &IpAddr| address.is_ipv4() && self.has_all_ports(address);
         if found.iter().any(is_complete) {
@@ -172,7 +187,7 @@ impl Homes {
     /// Whether `records` would delete A records that may be correct: it has only IPv6 addresses, and
     /// a node of the domain does not know its IPv4 address.
     pub(crate) fn is_ipv4_unknown(&self, domain: &String, records: &[IpAddr]) -> bool {
-        let mut serving = self.all().filter(|node| node.home.domains.contains(domain));
+        let mut serving = self.serving(domain);
         records.first().is_some_and(IpAddr::is_ipv6)
             && serving.any(|node| !node.home.addresses.iter().any(IpAddr::is_ipv4))
     }
@@ -275,7 +290,15 @@ mod tests {
             own: nodes.next().unwrap(),
             others: nodes.collect(),
             is_majority: true,
+            withdrawn: Vec::new(),
         }
+    }
+
+    /// The same, after the services of the first node have failed.
+    fn failed(nodes: &[&str]) -> Homes {
+        let mut homes = homes(nodes);
+        homes.withdrawn = std::mem::take(&mut homes.own.home.domains);
+        homes
     }
 
     #[test]
@@ -394,7 +417,18 @@ mod tests {
             (&["a 9.9.0.1", "a 9.9.0.1"], true),
             (&["a 9.9.0.1", "b 9.9.0.2", "a 9.9.0.3"], true),
         ] {
-            assert_eq!(homes(nodes).is_replaceable(), expected, "{nodes:?}");
+            assert_eq!(failed(nodes).is_replaceable(), expected, "{nodes:?}");
         }
+    }
+
+    #[test]
+    fn failed_node_updates_the_records_only_if_no_other_can() {
+        let (mut homes, domain) = (failed(&["a 9.0.0.1", "a 9.0.0.2"]), "a".to_owned());
+        assert!(!homes.is_updater(&domain));
+        homes.others[0].home.updates_records = false;
+        assert!(homes.is_updater(&domain));
+        assert_eq!(homes.records(&domain), [IpAddr::from([9, 0, 0, 2])]);
+        // No other address would be better.
+        assert_eq!(failed(&["a 9.0.0.1", "b 9.0.0.2"]).domains().count(), 0);
     }
 }

@@ -110,11 +110,14 @@ impl Members {
         self.connections
             .borrow_mut()
             .retain(|name, _| members.iter().any(|one| one.name == *name));
+        let (home, ports) = self.report();
+        let mut withdrawn = self.own.borrow().domains.clone();
+        withdrawn.retain(|domain| !home.domains.contains(domain));
         let own = Node {
             name: own.name,
             zone: own.zone,
-            home: self.own.borrow().clone(),
-            ports: self.ports.borrow().clone(),
+            home,
+            ports,
         };
         let last = self.last.take().filter(|last| {
             let is_recent = asked == Asked::Needed && last.at.elapsed() < SURVEY_INTERVAL;
@@ -129,6 +132,7 @@ impl Members {
                     own,
                     others,
                     is_majority,
+                    withdrawn,
                 },
                 at: Instant::now(),
             },
@@ -262,7 +266,7 @@ impl Members {
     }
 
     /// A failed node serves no domain and no port. It keeps its addresses, because it needs no store
-    /// to forward the visitors of a home behind carrier-grade NAT.
+    /// to forward visitors to other nodes, and its home may be the only public one.
     fn report(&self) -> (Home, RouterPorts) {
         let mut home = self.own.borrow().clone();
         if self.own_services.have_failed() {

@@ -42,6 +42,22 @@ struct Update {
     error: Option<Obstacle>,
 }
 
+/// Whether this node must write a domain's records now. `last` is its previous update.
+fn is_due(homes: &Homes, domain: &String, last: Option<&Update>, should_retry: bool) -> bool {
+    let Some(last) = last else {
+        return homes.is_updater(domain);
+    };
+    let has_changed = last.addresses != homes.records(domain);
+    match homes.is_updater(domain) {
+        true => {
+            has_changed || last.next_at <= Instant::now() || (should_retry && last.error.is_some())
+        }
+        // This node may have seen too few others, as after its start. The node that replaces it
+        // would not know that the records have changed.
+        false => homes.is_majority && has_changed,
+    }
+}
+
 pub(crate) struct Watch {
     settings: Settings,
     bus: Bus,
@@ -104,40 +120,27 @@ impl Watch {
             return self.homes.borrow().clone();
         };
         let before = self.homes.replace(homes.clone());
-        if self.members.own_services.have_failed() {
-            updates.clear();
-            if self.settings.opens_ports && homes.is_replaceable() {
-                // It is repeated at each refresh.
-                let _ = self.portmap.repeat(&ListPorts::Release).await;
-            }
-            return homes;
+        let have_failed = self.members.own_services.have_failed();
+        if have_failed && self.settings.opens_ports && homes.is_replaceable() {
+            // It is repeated at each refresh.
+            let _ = self.portmap.repeat(&ListPorts::Release).await;
         }
         let routed_at = Instant::now() + ROUTE_DELAY;
-        for domain in &homes.own.home.domains {
-            let addresses = homes.records(domain);
-            let is_up_to_date = |last: &Update| {
-                let should_retry = ports == ListPorts::Fresh && last.error.is_some();
-                last.addresses == addresses && last.next_at > Instant::now() && !should_retry
-            };
-            let is_due = match (homes.is_updater(domain), updates.get(domain)) {
-                (true, last) => !last.is_some_and(is_up_to_date),
-                // This node may have seen too few others, as after its start. The node that
-                // replaces it would not know that the records have changed.
-                (false, Some(last)) => homes.is_majority && last.addresses != addresses,
-                (false, None) => false,
-            };
-            if is_due {
+        let should_retry = ports == ListPorts::Fresh;
+        for domain in homes.domains() {
+            if is_due(&homes, domain, updates.get(domain), should_retry) {
                 if homes.has_new_proxy(domain, &before) {
                     tokio::time::sleep_until(routed_at.into()).await;
                 }
-                updates.insert(domain.clone(), self.update(&homes, domain, addresses).await);
+                updates.insert(domain.clone(), self.update(&homes, domain).await);
             }
         }
         updates.retain(|domain, _| homes.is_updater(domain));
         homes
     }
 
-    async fn update(&self, homes: &Homes, domain: &String, addresses: Vec<IpAddr>) -> Update {
+    async fn update(&self, homes: &Homes, domain: &String) -> Update {
+        let addresses = homes.records(domain);
         let kept = match self.records_to_keep(homes, domain, &addresses).await {
             Ok(kept) => kept,
             Err(why) => {

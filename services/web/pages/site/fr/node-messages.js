@@ -353,6 +353,8 @@ export default {
   "password-weak": "ce mot de passe est trop facile à deviner",
   "policy-ineffective": "Une partie de la politique ({name}) est sans effet. {error}.",
   "port-not-forwarded": "Impossible de rediriger le port {numbers} : {problem}.",
+  "port-released": "ce nœud l’a fermé, car ses services sont arrêtés",
+  "port-released-advice": "`trousseau service list` indique lesquels sont arrêtés. Le port se rouvre dès qu’ils fonctionnent.",
   "ports-forgotten": "Le routeur a perdu ses redirections de ports dans la dernière heure, et le nœud les a rétablies.",
   "ports-forgotten-advice": "À chaque fois, les visiteurs attendent jusqu’à une minute. Si cela arrive souvent, redirigez les ports dans les réglages du routeur.",
   "proof-differs": "l’enregistrement TXT de {record} contient une autre preuve. Donnez-lui",
