@@ -41,9 +41,9 @@ pub(crate) struct Index<D: Disk> {
     flushing: RefCell<Rc<Memtable>>,
     /// The sorted files, the oldest first.
     runs: RefCell<Vec<Rc<Run<D::File>>>>,
-    /// For each partition, the last id that the files did not locate. A new block is looked up
-    /// three times while it is stored, and each lookup would read pages of every file.
-    not_in_runs: RefCell<BTreeMap<u8, BlockId>>,
+    /// For each partition, the result of the last search in the files. A block is looked up several
+    /// times while it is stored, read or scrubbed, and each search reads pages of every file.
+    last_searches: RefCell<BTreeMap<u8, Entry>>,
     flush_lock: Semaphore,
     is_compacting: Cell<bool>,
 }
@@ -88,7 +88,7 @@ impl<D: Disk> Index<D> {
             memtable: RefCell::default(),
             flushing: RefCell::default(),
             runs: RefCell::new(runs),
-            not_in_runs: RefCell::default(),
+            last_searches: RefCell::default(),
             flush_lock: Semaphore::new(1),
             is_compacting: Cell::new(false),
         };
@@ -103,9 +103,18 @@ impl<D: Disk> Index<D> {
         if let Some(location) = self.flushing.borrow().get(id) {
             return Ok(*location);
         }
-        if self.not_in_runs.borrow().get(&id.partition()) == Some(id) {
-            return Ok(None);
+        if let Some((last, location)) = self.last_searches.borrow().get(&id.partition())
+            && last == id
+        {
+            return Ok(*location);
         }
+        let location = self.search_runs(id)?;
+        let mut last_searches = self.last_searches.borrow_mut();
+        last_searches.insert(id.partition(), (*id, location));
+        Ok(location)
+    }
+
+    fn search_runs(&self, id: &BlockId) -> Result<Option<Location>, BlockError> {
         for run in self.runs.borrow().iter().rev() {
             match run.find(id) {
                 Ok(None) => {}
@@ -113,7 +122,6 @@ impl<D: Disk> Index<D> {
                 Err(error) => return Err(self.discard(error)),
             }
         }
-        self.not_in_runs.borrow_mut().insert(id.partition(), *id);
         Ok(None)
     }
 
@@ -196,7 +204,7 @@ impl<D: Disk> Index<D> {
         let result = match written.await {
             Ok(run) => {
                 self.runs.borrow_mut().push(Rc::new(run));
-                self.not_in_runs.take();
+                self.last_searches.take();
                 Ok(())
             }
             Err(errno) => {

@@ -53,6 +53,13 @@ pub(crate) enum RunError {
     Corrupt,
 }
 
+/// Whether a page's checksum is verified, which costs more than reading it from the page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verify {
+    Yes,
+    No,
+}
+
 /// One file.
 pub(crate) struct Run<F> {
     pub(crate) range: RunRange,
@@ -70,7 +77,7 @@ impl<F: DiskFile> Run<F> {
     /// Opens the file, and reads its first page.
     pub(crate) fn open(file: F, range: RunRange) -> Result<Self, RunError> {
         let mut page = [0; PAGE_BYTES];
-        read_page(&file, range, 0, &mut page)?;
+        read_page(&file, range, 0, Verify::Yes, &mut page)?;
         let (count, indexed_to) = decode_head(&page).ok_or(RunError::Corrupt)?;
         Ok(Self {
             range,
@@ -86,8 +93,13 @@ impl<F: DiskFile> Run<F> {
     }
 
     /// The encoded entries of a page.
-    fn page<'a>(&self, page: u64, buffer: &'a mut [u8; PAGE_BYTES]) -> Result<&'a [u8], RunError> {
-        read_page(&self.file, self.range, page + 1, buffer)?;
+    fn page<'a>(
+        &self,
+        page: u64,
+        verify: Verify,
+        buffer: &'a mut [u8; PAGE_BYTES],
+    ) -> Result<&'a [u8], RunError> {
+        read_page(&self.file, self.range, page + 1, verify, buffer)?;
         buffer
             .get(..self.entry_count(page) * ENTRY_BYTES)
             .ok_or(RunError::Corrupt)
@@ -103,7 +115,11 @@ impl<F: DiskFile> Run<F> {
     /// The file's entry for this id; `None` if it has none.
     pub(crate) fn find(&self, id: &BlockId) -> Result<Option<Option<Location>>, RunError> {
         let mut buffer = [0; PAGE_BYTES];
-        let page = self.seek(id, &mut buffer)?;
+        // An intact page whose range includes the id decides, however the search has found it.
+        let page = match self.seek(id, Verify::No, &mut buffer)? {
+            Some(page) if is_valid(self.range, page + 1, &buffer) => Some(page),
+            _ => self.seek(id, Verify::Yes, &mut buffer)?,
+        };
         let entries = match page {
             Some(page) => buffer.get(..self.entry_count(page) * ENTRY_BYTES),
             None => None,
@@ -114,7 +130,12 @@ impl<F: DiskFile> Run<F> {
     }
 
     /// The page that would contain the id, read into `buffer`.
-    fn seek(&self, id: &BlockId, buffer: &mut [u8; PAGE_BYTES]) -> Result<Option<u64>, RunError> {
+    fn seek(
+        &self,
+        id: &BlockId,
+        verify: Verify,
+        buffer: &mut [u8; PAGE_BYTES],
+    ) -> Result<Option<u64>, RunError> {
         let target = prefix(&id.0);
         let (mut low, mut high) = (0, self.pages());
         let (mut low_prefix, mut high_prefix) = (0, u64::MAX);
@@ -128,7 +149,7 @@ impl<F: DiskFile> Run<F> {
                 low + (high - low) / 2
             };
             guesses += 1;
-            let entries = self.page(guess, buffer)?;
+            let entries = self.page(guess, verify, buffer)?;
             let (entries, _) = entries.as_chunks::<ENTRY_BYTES>();
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
                 return Err(RunError::Corrupt);
@@ -167,14 +188,18 @@ impl<F: DiskFile> Run<F> {
         let (mut low, mut high) = (0, self.pages());
         while low < high {
             let middle = low + (high - low) / 2;
-            let (entries, _) = self.page(middle, &mut buffer)?.as_chunks::<ENTRY_BYTES>();
+            let (entries, _) = self
+                .page(middle, Verify::Yes, &mut buffer)?
+                .as_chunks::<ENTRY_BYTES>();
             match entries.last() {
                 Some([last, ..]) if *last < partition => low = middle + 1,
                 _ => high = middle,
             }
         }
         for page in low..self.pages() {
-            let (entries, _) = self.page(page, &mut buffer)?.as_chunks::<ENTRY_BYTES>();
+            let (entries, _) = self
+                .page(page, Verify::Yes, &mut buffer)?
+                .as_chunks::<ENTRY_BYTES>();
             for entry in entries {
                 let (id, location) = decode(entry);
                 match id.partition().cmp(&partition) {
@@ -369,6 +394,7 @@ fn read_page(
     file: &impl DiskFile,
     range: RunRange,
     page: u64,
+    verify: Verify,
     buffer: &mut [u8; PAGE_BYTES],
 ) -> Result<(), RunError> {
     let mut filled = 0;
@@ -380,7 +406,7 @@ fn read_page(
             Err(errno) => return Err(RunError::Unreadable(errno)),
         }
     }
-    match is_valid(range, page, buffer) {
+    match verify == Verify::No || is_valid(range, page, buffer) {
         true => Ok(()),
         false => Err(RunError::Corrupt),
     }
@@ -500,6 +526,22 @@ mod tests {
                     read.push(entry);
                 }
                 assert!(read.into_iter().eq(entries));
+            }
+        });
+    }
+
+    #[test]
+    fn damaged_page_that_misleads_the_search_hides_no_entry() {
+        run(async {
+            let entries = entries_with_ids(true, 1_000);
+            for (page, filler) in (1..=10).flat_map(|page| [(page, 0), (page, u8::MAX)]) {
+                let (file, run) = write(&entries).await;
+                let offset = page * PAGE_BYTES as u64;
+                file.write_all_at(&[filler; PAGE_BYTES], offset).unwrap();
+                for (id, location) in entries.iter().step_by(7) {
+                    let found = run.find(id);
+                    assert!(found == Ok(Some(*location)) || found == Err(RunError::Corrupt));
+                }
             }
         });
     }
