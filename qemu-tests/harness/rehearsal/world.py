@@ -62,10 +62,10 @@ class Computer(Home):
     """A node with its own network interface, disk and copy of the program."""
 
     def __init__(self, name, zone, network, mesh_port, options):
-        self.network, self.mesh_port, self.disk = network, mesh_port, RemovableDisk(DISK_MIB)
+        self.network, self.disk = network, RemovableDisk(DISK_MIB)
         options = ["--name", name, "--zone", zone, "--mesh", f"0.0.0.0:{mesh_port}", *options]
         super().__init__(data=self.disk.path / "data", inside=network.inside, options=options)
-        self.name, self.zone, self.program = name, zone, self.directory / "trousseau"
+        self.name, self.zone, self.mesh_port, self.program = name, zone, mesh_port, self.directory / "trousseau"
         self.install_program()
 
     def install_program(self):
