@@ -90,10 +90,10 @@ impl Homes {
     }
 
     /// Whether a router forwards each port to one of its nodes; any of them can serve it. All nodes
-    /// must agree, because one that has just started has not detected any problem yet.
-    fn has_all_ports(&self, address: &IpAddr) -> bool {
+    /// of the domain must agree, because one that has just started has not detected any problem yet.
+    fn has_all_ports(&self, domain: &String, address: &IpAddr) -> bool {
         let mut nodes = self
-            .all()
+            .serving(domain)
             .filter(|node| node.home.addresses.contains(address));
         nodes.all(|node| {
             !node.home.closed.contains(address)
@@ -156,7 +156,8 @@ impl Homes {
     pub(crate) fn records(&self, domain: &String) -> Vec<IpAddr> {
         let serving = self.serving(domain);
         let mut found: BTreeSet<IpAddr> = serving.clone().flat_map(Node::reachable).collect();
-        let is_complete = |address: &IpAddr| address.is_ipv4() && self.has_all_ports(address);
+        let is_complete =
+            |address: &IpAddr| address.is_ipv4() && self.has_all_ports(domain, address);
         if found.iter().any(is_complete) {
             found.retain(|address| address.is_ipv6() || is_complete(address));
         }
@@ -386,6 +387,8 @@ mod tests {
         // The second node has just started.
         assert!(!is_listed("a 9.0.0.1 !25", "a 9.0.0.1"));
         assert!(!is_listed("a -9.0.0.1", "a 9.0.0.1"));
+        // A failed node has no domain, and has found its own ports closed.
+        assert!(is_listed(" -9.0.0.1", "a 9.0.0.1"));
     }
 
     #[test]
