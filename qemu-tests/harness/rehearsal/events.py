@@ -177,9 +177,8 @@ def quiet_time(club, seconds):
 
 def loss_of_everything(club):
     """`backup now` stands for the last night's backup."""
-    volunteer, saved, saved_ms = club.volunteer, time.monotonic(), time.time() * 1000
-    volunteer.run("backup", "now")
-    volunteer.wait(lambda: (volunteer.status().get("backup_last_success_ms") or 0) > saved_ms, "the backup succeeds")
+    volunteer, saved = club.volunteer, time.monotonic()
+    volunteer.back_up()
     with club.event("loss of everything", may_stop=club.probes):
         computers = club.world.homes
         club.world.cut_power(computers)

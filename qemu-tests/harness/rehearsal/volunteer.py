@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import time
 from importlib import import_module
 
 from home import REPOSITORY, wait_until
@@ -19,6 +20,7 @@ PATIENCE = 900
 """Seconds that the operator waits for the cluster."""
 POLL_INTERVAL = 5
 TRANSFER_TIMEOUT = 4 * 3600
+BACKUP_TIMEOUT = 3600
 
 
 class Volunteer:
@@ -77,6 +79,14 @@ class Volunteer:
     def apply(self):
         self.run("apply", self.directory, "--secrets", self.secrets, "--yes")
 
+    def back_up(self):
+        """The node in the slow home may make the backup, and needs 14 minutes per GB."""
+        start_ms = time.time() * 1000
+        self.run("backup", "now")
+        self.wait(
+            lambda: (self.status().get("backup_last_success_ms") or 0) > start_ms, "the backup succeeds", BACKUP_TIMEOUT
+        )
+
     def restore_backup(self):
         (passphrase := self.secrets.with_name("passphrase")).write_text(PASSPHRASE)
         self.run("backup", "restore", "s3://backups/association", "--passphrase-file", passphrase)
@@ -89,9 +99,9 @@ class Volunteer:
     def placement(self):
         return self.world[0].run_json("placement")["applications"]
 
-    def wait(self, condition, what):
+    def wait(self, condition, what, within=PATIENCE):
         return wait_until(
-            condition, PATIENCE, lambda: f"{what}\n{self.world[0].trousseau('status').stdout}", POLL_INTERVAL
+            condition, within, lambda: f"{what}\n{self.world[0].trousseau('status').stdout}", POLL_INTERVAL
         )
 
     def wait_for_alert(self, pattern, after):
