@@ -324,7 +324,7 @@ impl Records {
                 record: record_of(member)?,
                 node: member.name.clone(),
                 is_alive: member.state.is_up(),
-                has_priority: member.key.0 < own.key.0,
+                has_lower_key: member.key.0 < own.key.0,
             })
         };
         Ok(Self {
@@ -357,7 +357,7 @@ pub(crate) async fn status(
         node: name.into(),
         record,
         is_alive: true,
-        has_priority: false,
+        has_lower_key: false,
     });
     let peers = records.map(|records| records.peers).unwrap_or_default();
     record::summary::summarize(own, peers, runtime::unix_ms())

@@ -13,9 +13,13 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The pause after the first failure. It doubles with each further one.
 const BACKOFF_MS_MIN: u64 = MINUTE_MS;
 const BACKOFF_MS_MAX: u64 = 60 * MINUTE_MS;
-/// A node waits this long for each node with the same target and a lower key. That is enough to see
-/// that one of them has started.
+/// A node waits this long for each node whose turn comes first. That is enough to see that one of
+/// them has started.
 const TURN_MS: u64 = MINUTE_MS;
+/// A node whose backup has taken longer may have a slow uplink, and gives way to quicker nodes.
+const QUICK_RUN_MS_MAX: u64 = 5 * MINUTE_MS;
+/// It tries again after this time, because the cause may have been a large change.
+const SLOW_RUN_EXPIRY_MS: u64 = 30 * DAY_MS;
 /// The lock of a lost node expires after 30 minutes. A target that stays locked for longer is a fault.
 const LOCK_WAIT_MS_MAX: u64 = 40 * MINUTE_MS;
 /// A time further in the future comes from a wrong clock, and must not postpone backups.
@@ -78,6 +82,9 @@ pub(super) struct Record {
     pub(super) next_ms: u64,
     /// Since when each run has found the target locked.
     locked_ms: Option<u64>,
+    /// The start and end of this node's last backup, unless that was the first one in the target.
+    /// Release 0.3 does not write it.
+    own_run_ms: Option<(u64, u64)>,
 }
 
 /// A member with a `[backup]` section.
@@ -86,8 +93,8 @@ pub(super) struct Peer {
     pub(super) node: String,
     pub(super) record: Record,
     pub(super) is_alive: bool,
-    /// Whether its turn comes before this node's.
-    pub(super) has_priority: bool,
+    /// Whether its turn comes before this node's, if both are equally quick.
+    pub(super) has_lower_key: bool,
 }
 
 impl Peer {
@@ -163,8 +170,20 @@ impl Record {
                 self.attempt_ms + backoff_ms.min(BACKOFF_MS_MAX)
             }
         };
-        let ahead = peers.iter().filter(|one| one.is_alive && one.has_priority);
+        let own_ms = self.slow_run_ms(now_ms);
+        let ahead = peers.iter().filter(|one| {
+            let other_ms = one.record.slow_run_ms(now_ms);
+            one.is_alive && (other_ms < own_ms || (other_ms == own_ms && one.has_lower_key))
+        });
         self.next_ms = due_ms.saturating_add(TURN_MS * ahead.count() as u64);
+    }
+
+    /// How long this node's last backup took, if it was slow and is recent.
+    fn slow_run_ms(&self, now_ms: u64) -> Option<u64> {
+        let (start_ms, end_ms) = self.own_run_ms?;
+        let run_ms = end_ms.saturating_sub(start_ms);
+        let is_recent = now_ms.abs_diff(end_ms) < SLOW_RUN_EXPIRY_MS;
+        (run_ms > QUICK_RUN_MS_MAX && is_recent).then_some(run_ms)
     }
 
     pub(super) fn start(&mut self, now_ms: u64) {
@@ -177,6 +196,7 @@ impl Record {
             Ok(written) => {
                 (self.created_ms, self.attempts) = (Some(self.attempt_ms), 0);
                 self.success_ms = written.is_success.then_some(now_ms).or(self.success_ms);
+                self.own_run_ms = self.location.and(Some((self.attempt_ms, now_ms)));
                 self.location = Some(written.location);
                 (self.problem, self.failure) = (written.problem.clone(), None);
             }
@@ -281,6 +301,7 @@ fn is_credible(at_ms: u64, now_ms: u64) -> bool {
 mod tests {
     use super::*;
     use BackupTiming::{Daily, Interval};
+    use std::collections::BTreeMap;
 
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     const NOON_MS: u64 = 20_000 * DAY_MS + 12 * HOUR_MS;
@@ -377,7 +398,7 @@ mod tests {
             node: "cellar".into(),
             record,
             is_alive: true,
-            has_priority: true,
+            has_lower_key: true,
         };
         for (hours, is_stalled) in [(23, false), (25, true)] {
             let now_ms = NOON_MS + hours * HOUR_MS;
@@ -396,7 +417,7 @@ mod tests {
             node: "cellar".into(),
             record: own.clone(),
             is_alive: false,
-            has_priority: true,
+            has_lower_key: true,
         }];
         lost[0].record.start(start_ms);
         own.plan(Interval(DAY_MS), &lost, start_ms);
@@ -405,6 +426,43 @@ mod tests {
         own.finish(&written(None), start_ms);
         own.plan(Interval(DAY_MS), &lost, start_ms);
         assert_eq!(own.next_ms, start_ms + DAY_MS);
+    }
+
+    /// The nodes that make the daily backups, of some that need these minutes for one. The first
+    /// backup takes ten times as long.
+    fn writers(minutes: &[u64], days: u64) -> Vec<usize> {
+        let mut records = vec![Record::default(); minutes.len()];
+        let day = |day: u64| {
+            let (due_ms, all) = (NOON_MS + day * DAY_MS, records.clone());
+            for (own, record) in records.iter_mut().enumerate() {
+                let others = all.iter().enumerate().filter(|(other, _)| *other != own);
+                let peers = Vec::from_iter(others.map(|(other, record)| Peer {
+                    node: other.to_string(),
+                    record: record.clone(),
+                    is_alive: true,
+                    has_lower_key: other < own,
+                }));
+                record.plan(Daily(12 * HOUR_MS), &peers, due_ms);
+            }
+            let turns = BTreeMap::from_iter(records.iter().map(|one| one.next_ms).zip(0..));
+            assert_eq!(turns.len(), minutes.len(), "two nodes have the same turn");
+            let writer = turns.into_values().next().unwrap();
+            let run_ms = minutes[writer] * MINUTE_MS * if day == 0 { 10 } else { 1 };
+            let record: &mut Record = &mut records[writer];
+            record.start(due_ms);
+            record.finish(&written(None), due_ms + run_ms);
+            writer
+        };
+        (0..days).map(day).collect()
+    }
+
+    #[test]
+    fn slow_node_gives_way_to_the_quickest_for_a_month() {
+        assert_eq!(writers(&[4, 1, 60], 4), [0, 0, 0, 0]);
+        assert_eq!(writers(&[60, 4, 1], 4), [0, 0, 1, 1]);
+        let all_slow = writers(&[60, 8, 20], 36);
+        assert_eq!(all_slow[..4], [0, 0, 1, 2]);
+        assert_eq!(all_slow[4..], [&[1; 28][..], &[0, 1, 2, 1]].concat());
     }
 
     #[test]
@@ -440,7 +498,7 @@ mod tests {
                 node: "cellar".into(),
                 record: after(&[written(None)]),
                 is_alive: true,
-                has_priority: true,
+                has_lower_key: true,
             }]);
             own.plan(Interval(DAY_MS), &peers, NOON_MS);
             assert_eq!(own.next_ms, NOON_MS + expected);
