@@ -41,8 +41,8 @@ pub(crate) struct Homes {
     pub(crate) others: Vec<Node>,
     /// Whether this node sees at least half of the cluster.
     pub(crate) is_majority: bool,
-    /// The domains that are missing in `own`, because this node's services have failed.
-    pub(crate) withdrawn: Vec<String>,
+    /// If this node's services have failed: its domains, which are then missing in `own`.
+    pub(crate) withdrawn: Option<Vec<String>>,
 }
 
 impl Homes {
@@ -64,7 +64,7 @@ impl Homes {
     /// This node's domains, except those that no node serves any more.
     pub(crate) fn domains(&self) -> impl Iterator<Item = &String> {
         let is_served = |domain: &&String| self.serving(domain).next().is_some();
-        let withdrawn = self.withdrawn.iter().filter(is_served);
+        let withdrawn = self.withdrawn.iter().flatten().filter(is_served);
         self.own.home.domains.iter().chain(withdrawn)
     }
 
@@ -72,12 +72,13 @@ impl Homes {
         self.all().filter(|node| node.home.domains.contains(domain))
     }
 
-    /// Whether other nodes with public addresses serve all withdrawn domains.
+    /// Whether this node has failed, and others with public addresses serve all its domains.
     pub(crate) fn is_replaceable(&self) -> bool {
         let others = self.others.iter();
         let public = Vec::from_iter(others.filter(|other| !other.home.addresses.is_empty()));
         let is_served = |domain| public.iter().any(|one| one.home.domains.contains(domain));
-        !public.is_empty() && self.withdrawn.iter().all(is_served)
+        let withdrawn = self.withdrawn.as_ref();
+        !public.is_empty() && withdrawn.is_some_and(|domains| domains.iter().all(is_served))
     }
 
     /// The ports that the router of `node` forwards to other nodes that respond.
@@ -106,7 +107,10 @@ impl Homes {
     pub(crate) fn is_updater(&self, domain: &String) -> bool {
         let is_first = match self.first_candidate(domain) {
             Some(first) => *first == self.own.name,
-            None => self.own.home.updates_records && self.withdrawn.contains(domain),
+            None => {
+                let mut withdrawn = self.withdrawn.iter().flatten();
+                self.own.home.updates_records && withdrawn.any(|one| one == domain)
+            }
         };
         self.is_majority && is_first
     }
@@ -291,14 +295,14 @@ mod tests {
             own: nodes.next().unwrap(),
             others: nodes.collect(),
             is_majority: true,
-            withdrawn: Vec::new(),
+            withdrawn: None,
         }
     }
 
     /// The same, after the services of the first node have failed.
     fn failed(nodes: &[&str]) -> Homes {
         let mut homes = homes(nodes);
-        homes.withdrawn = std::mem::take(&mut homes.own.home.domains);
+        homes.withdrawn = Some(std::mem::take(&mut homes.own.home.domains));
         homes
     }
 
@@ -421,6 +425,7 @@ mod tests {
             (&["a 9.9.0.1", "b 9.9.0.2", "a 9.9.0.3"], true),
         ] {
             assert_eq!(failed(nodes).is_replaceable(), expected, "{nodes:?}");
+            assert!(!homes(nodes).is_replaceable(), "{nodes:?}");
         }
     }
 

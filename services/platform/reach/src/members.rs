@@ -111,8 +111,8 @@ impl Members {
             .borrow_mut()
             .retain(|name, _| members.iter().any(|one| one.name == *name));
         let (home, ports) = self.report();
-        let mut withdrawn = self.own.borrow().domains.clone();
-        withdrawn.retain(|domain| !home.domains.contains(domain));
+        let have_failed = self.own_services.have_failed();
+        let withdrawn = have_failed.then(|| self.own.borrow().domains.clone());
         let own = Node {
             name: own.name,
             zone: own.zone,
@@ -121,7 +121,8 @@ impl Members {
         };
         let last = self.last.take().filter(|last| {
             let is_recent = asked == Asked::Needed && last.at.elapsed() < SURVEY_INTERVAL;
-            is_recent && last.members == all && last.homes.own == own
+            let is_same = last.homes.own == own && last.homes.withdrawn == withdrawn;
+            is_recent && last.members == all && is_same
         });
         let known = last.as_ref().map(|last| &last.homes);
         let survey = match self.ask_for_changes(&members, known).await {

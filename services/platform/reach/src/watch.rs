@@ -120,8 +120,7 @@ impl Watch {
             return self.homes.borrow().clone();
         };
         let before = self.homes.replace(homes.clone());
-        let have_failed = self.members.own_services.have_failed();
-        if have_failed && self.settings.opens_ports && homes.is_replaceable() {
+        if self.settings.opens_ports && homes.is_replaceable() {
             // It is repeated at each refresh.
             let _ = self.portmap.repeat(&ListPorts::Release).await;
         }
