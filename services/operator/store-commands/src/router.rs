@@ -15,9 +15,10 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub(crate) struct Forwarding {
     pub(crate) https: Vec<PortMapping>,
-    /// The ports of replicated applications that the router forwards to another host. After any
-    /// other refusal, the operator may have forwarded them manually, which no test can tell.
-    taken: Vec<PortMapping>,
+    /// The ports of replicated applications that the router forwards to another host, or that this
+    /// node has released. After any other refusal, the operator may have forwarded them manually,
+    /// which no test can tell.
+    closed: Vec<PortMapping>,
     /// The ports that it forwards to other running nodes.
     of_siblings: BTreeSet<ExternalPort>,
 }
@@ -33,13 +34,18 @@ pub(crate) async fn ports(console: &ReadOnlyConsole) -> Forwarding {
         let replicated = console.query::<Ports>("portmap", &ListPorts::Replicated);
         replicated.await.map(|replicated| (https, replicated))
     };
-    let (https, mut taken) = optional_with_timeout(QUERY_TIMEOUT, query)
+    let (https, mut closed) = optional_with_timeout(QUERY_TIMEOUT, query)
         .await
         .unwrap_or_default();
-    taken.retain(|port| port.problem == Some(PortProblem::Taken));
+    closed.retain(|port| {
+        matches!(
+            port.problem,
+            Some(PortProblem::Taken | PortProblem::Released)
+        )
+    });
     let of_siblings = match https
         .iter()
-        .chain(&taken)
+        .chain(&closed)
         .any(|port| port.problem.is_some())
     {
         true => crate::reach::sibling_ports(console).await,
@@ -47,7 +53,7 @@ pub(crate) async fn ports(console: &ReadOnlyConsole) -> Forwarding {
     };
     Forwarding {
         https,
-        taken,
+        closed,
         of_siblings,
     }
 }
@@ -81,7 +87,7 @@ pub(crate) fn findings(forwarding: &Forwarding, tests: &[Test]) -> Vec<Finding> 
         (may_be_manual && is_reached) || forwarding.of_siblings.contains(&port.external())
     };
     let mut found: Vec<Finding> = Vec::new();
-    let ports = forwarding.https.iter().chain(&forwarding.taken);
+    let ports = forwarding.https.iter().chain(&forwarding.closed);
     let ports = Vec::from_iter(ports.filter(|port| !is_harmless(port)));
     for problem in ports.iter().filter_map(|port| port.problem.as_ref()) {
         let affected_ports = ports
@@ -184,7 +190,7 @@ mod tests {
         };
         let forwarding = Forwarding {
             https: vec![taken(443), taken(80)],
-            taken: vec![taken(25), taken(993)],
+            closed: vec![taken(25), taken(993)],
             of_siblings: [ExternalPort::Udp(25), ExternalPort::Tcp(993)].into(),
         };
         let test = Test {
