@@ -129,7 +129,7 @@ impl<F: DiskFile> Run<F> {
         Ok(found.ok().and_then(|at| Some(decode(entries.get(at)?).1)))
     }
 
-    /// The page that would contain the id, read into `buffer`.
+    /// The page that would contain the id, read into `buffer`; `None` for an id between two pages.
     fn seek(
         &self,
         id: &BlockId,
@@ -154,9 +154,10 @@ impl<F: DiskFile> Run<F> {
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
                 return Err(RunError::Corrupt);
             };
-            if compare(first, id) == Ordering::Greater {
+            // The outer pages also cover the ids beyond the ends of the file.
+            if guess > 0 && compare(first, id) == Ordering::Greater {
                 (high, high_prefix) = (guess, prefix(first).max(low_prefix));
-            } else if compare(last, id) == Ordering::Less {
+            } else if guess + 1 < self.pages() && compare(last, id) == Ordering::Less {
                 (low, low_prefix) = (guess + 1, prefix(last).min(high_prefix));
             } else {
                 return Ok(Some(guess));

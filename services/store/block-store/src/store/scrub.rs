@@ -32,7 +32,8 @@ const RETRY_DELAY_S: u64 = 10;
 const SCRUB_INTERVAL_S: u64 = 24 * 3_600;
 /// A store up to this size is read completely in each session.
 const SESSION_BYTES_MIN: u64 = 256 << 20;
-/// The rate in bytes per second. It takes about 0.3 % of a core, and covers 14 GiB an hour.
+/// The rate in bytes per second, which covers 14 GiB an hour. It takes about 0.3 % of a core for
+/// large blocks, and a tenth of a core for the smallest.
 const BYTES_PER_SECOND: u64 = 4 * 1024 * 1024;
 /// The rate after a block was found damaged, and while the scrub is late.
 pub(super) const BYTES_PER_SECOND_AFTER_DAMAGE: u64 = 8 * BYTES_PER_SECOND;
