@@ -123,6 +123,7 @@ def garage_cluster(homes, bucket):
                 nodes.append(store.cli("node", "id", "-q").strip())
             stores.append(store)
         with homes.network_of(0):
+            wait_until(lambda: stores[0].api("GetClusterHealth")["connectedNodes"] == len(nodes), 120, "all connect")
             stores[0].configure(nodes)
             stores[0].create_bucket(bucket)
         yield stores[0]
