@@ -58,8 +58,12 @@ class Clients:
         self.continue_a_while()
 
     def continue_a_while(self):
-        writers, target = self.writers, max(self.writers.done) + 10
-        wait_until(lambda: writers.failures or min(writers.done) >= target, 120, "the clients continue")
+        """Each client takes ten more turns, at its own speed."""
+        def fewest_turns():
+            return min(now - then for now, then in zip(writers.done, before, strict=True))
+
+        writers, before = self.writers, list(self.writers.done)
+        wait_until(lambda: writers.failures or fewest_turns() >= 10, 120, lambda: f"{before} grew: {writers.done}")
 
 
 class Uploader:
