@@ -21,6 +21,10 @@ const INTERVAL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS * 2);
 /// A follower starts its election timer at the first check after this much silence. That is before
 /// the leader's lease expires.
 const SILENCE_MAX: Duration = Duration::from_millis(HEARTBEAT_INTERVAL_MS * 5 / 2);
+/// A leader that has begun a transfer steps down when its last heartbeat is this old.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A vote for this Raft ID is below every real vote of its term, so it rejects no new leader.
+const NO_CANDIDATE: u64 = 0;
 
 /// Runs until the task is aborted.
 pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers, links: &PeerLinks) {
@@ -31,8 +35,10 @@ pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers, links: &Pee
         let is_due = due_at <= Instant::now();
         for group in groups.iter().filter(|group| !group.is_alone()) {
             let leads = group.raft.is_leader();
-            if leads && (is_due || group.needs_early_heartbeat()) {
-                // A group whose queue is full must not delay the others.
+            // A group whose queue is full must not delay the others, so nothing is awaited.
+            if leads && group.has_stalled_transfer() {
+                let _ = group.end_term_for(NO_CANDIDATE).now_or_never();
+            } else if leads && (is_due || group.needs_early_heartbeat()) {
                 let _ = group.raft.trigger().heartbeat().now_or_never();
             }
             let needs_timer = !leads && group.may_need_election();
@@ -42,6 +48,17 @@ pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers, links: &Pee
 }
 
 impl Group {
+    /// Whether this leader has waited too long for its successor. openraft sends no heartbeats during
+    /// a transfer, and never cancels one. A successor that removes this node from the group before it
+    /// has reached it would leave it waiting forever.
+    fn has_stalled_transfer(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let confirmed = metrics.last_quorum_acked;
+        self.transfer_term.get() >= metrics.current_term
+            && confirmed.is_some_and(|at| at.elapsed() >= TRANSFER_TIMEOUT)
+    }
+
     /// Whether the last heartbeat has missed the majority or a reachable member, or there are read
     /// leases. Those last only for the rest of the leader's lease.
     fn needs_early_heartbeat(&self) -> bool {

@@ -243,7 +243,9 @@ impl Group {
         if let Some(mut rejoin_point) = self.two_voter_rejoin_point(node) {
             let leader = rejoin_point.leader;
             if leader.committed && leader.leader_id.node_id != node {
-                // The leader may not learn of this at once, so `node` must reject it.
+                // The leader is this node or a former voter, and relies on the entries that `node` has
+                // lost. It may not learn of the new term at once, so `node` must reject it. This node
+                // is elected next, as the only one that may stand.
                 rejoin_point.leader = self.end_term_for(node).await?;
             }
             return Ok(Some(encoding::encode(&rejoin_point)?.to_vec()));
@@ -273,10 +275,8 @@ impl Group {
         }
     }
 
-    /// Ends the leader's term before `node`, the other of two voters, rejoins. The leader is this
-    /// node, or a former voter. Within the term, it relies on the entries that `node` has lost, and
-    /// may wait forever for `node` to complete a leadership transfer. This node is elected next, as
-    /// the only one that may stand. Returns this node's new vote.
+    /// Ends the current term on this node, with a vote for `node` in the next one. Returns this
+    /// node's new vote.
     pub(super) async fn end_term_for(&self, node: u64) -> Result<Vote, Error> {
         // openraft steps down only by granting another node's request for a vote. Nobody receives
         // the response.

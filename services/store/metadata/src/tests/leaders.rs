@@ -30,6 +30,33 @@ fn former_voter_finds_the_next_leader() {
 }
 
 #[test]
+fn former_leader_steps_down_although_its_successor_never_reaches_it() {
+    World::run(1, 1, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = world.bucket("n1", "home").await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let former = world.leader(0).unwrap();
+        let next = world.other_than(&former);
+        let group = |name: &str| world.node(name).parts.store.groups()[0].clone();
+        for name in world.names() {
+            world.cut(&name, &former);
+        }
+        world.transfer(0, &next);
+        let has_taken_over = || group(&next).is_leader();
+        world.wait_until("the next leads", has_taken_over).await;
+        world.edit(&former, |node| node.capacity_bytes = 0);
+        let is_removed = || group(&next).peers().len() == 2;
+        world.wait_until("it has left the group", is_removed).await;
+
+        world.heal();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert!(!group(&former).is_leader());
+        let put = put(bucket, "k", 1, Precondition::None);
+        world.call(&former, put).await.unwrap();
+    });
+}
+
+#[test]
 fn writes_from_outside_the_group_avoid_silent_nodes() {
     for_seeds(0..2, |seed| {
         World::run(seed, 4, |world| async move {
