@@ -3,7 +3,7 @@
 import shlex
 import subprocess
 
-from home import Home, Store, wait_until
+from home import Store, json_of, wait_until
 from replicated import shell
 
 GATEWAY, ADDRESS = "192.0.2.1", "192.0.2.2"
@@ -59,10 +59,11 @@ class EmulatedHost(Store):
         return result
 
     def trousseau(self, *args):
-        """As `Home.trousseau`."""
+        """As `Home.trousseau`, but with the timeout of `shell`, because emulation is slow."""
         command = shlex.join(["/usr/bin/trousseau", "--data", DATA, *map(str, args)])
         status, text = self.shell(f"{command} 2>/tmp/errors && :; status=$?; echo -n @@; cat /tmp/errors; exit $status")
         stdout, _, stderr = text.rpartition("@@")
         return subprocess.CompletedProcess(command, status, stdout, stderr)
 
-    run_json = Home.run_json
+    def run_json(self, *args):
+        return json_of(self.trousseau(*args, "--json"))

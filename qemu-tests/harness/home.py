@@ -57,6 +57,12 @@ def program(name="trousseau"):
     return Path(override) if override else TARGET / TRIPLE / "release" / name
 
 
+def json_of(result):
+    """The parsed output of a command, which must have succeeded."""
+    assert result.returncode == 0, f"{result.args}: {result.stderr}"
+    return json.loads(result.stdout)
+
+
 def wait_until(condition, within, what, interval_max=POLL_INTERVAL_MAX):
     """Polls `condition` and returns its first true value; fails after `within` seconds with a
     message that `what` did not happen. `what` can be a function, which is called on failure.
@@ -391,9 +397,7 @@ class Home(Store):
 
     def run_json(self, *args, within=60):
         """Runs a command with --json; returns the parsed output, and fails if the command does."""
-        result = self.trousseau(*args, "--json", within=within)
-        assert result.returncode == 0, f"trousseau {' '.join(map(str, args))}: {result.stderr}"
-        return json.loads(result.stdout)
+        return json_of(self.trousseau(*args, "--json", within=within))
 
     def services(self):
         """Maps each service to its entry in `services --json`. It retries, because a process may be
