@@ -118,12 +118,15 @@ class Router(Network):
         self.run("sysctl", "-qw", "net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.lan.send_redirects=0")
         return host
 
+    def forwarding_rules(self):
+        """With their handles, which change when a rule is replaced."""
+        return self.run("nft", "--handle", "list", "chain", "inet", "filter", "prerouting_miniupnpd")
+
     def mappings(self, host=None):
         """The protocol and the external port of each IPv4 mapping, or of those to the same port of
         one host. For a taken port, PCP grants another, which exists until the node deletes it."""
-        rules = self.run("nft", "list", "chain", "inet", "filter", "prerouting_miniupnpd")
         target = rf" .* to {re.escape(host)}:\2\b" if host else ""
-        found = re.findall(rf"(0x6|0x11|tcp|udp)\b.* dport (\d+){target}", rules)
+        found = re.findall(rf"(0x6|0x11|tcp|udp)\b.* dport (\d+){target}", self.forwarding_rules())
         return {("tcp" if protocol in ("0x6", "tcp") else "udp", int(port)) for protocol, port in found}
 
     def block(self, *ports):

@@ -262,7 +262,7 @@ def exercise_public_homes(learner):
             120,
             "the other home forwards a visitor",
         )
-        home.router.port_control = False
+        home.router.upnp = False
         home.router.restart()
         homes.internet.set_records("long", *(f"10.0.0.{last}" for last in range(60)))
         home.run_json("reach", f"long.{DOMAIN}")

@@ -70,6 +70,16 @@ def test_node_stays_reachable_after_the_router_restarts(internet, protocols):
         assert internet.fetch("-k", f"https://{public}/")
 
 
+def test_renewal_keeps_the_rules_of_the_router(internet):
+    """The router refuses visitors while it replaces a rule."""
+    with Router(internet) as router, node_behind(router) as home:
+        router_of(home)
+        rules = router.forwarding_rules()
+        assert "dport 443" in rules
+        home.run_json("reach")
+        assert router.forwarding_rules() == rules
+
+
 def test_http3_is_reached_through_the_router_and_over_ipv6(internet):
     with Router(internet) as router, node_behind(router, https="[::]:443", more=["--http3"]) as home:
         wait_until(lambda: "UDP port 443 of HTTP/3 is forwarded" in home.log(), 60, home.log)

@@ -4,7 +4,7 @@
 //! Given: `door` (the `console` service queries the open ports), `bus` (restricted to sockets to
 //! the router) and `nonce` (a file that stores the PCP secret). Serves:
 //! `protocol::port_forwarding`. It is a separate process because the router's responses are
-//! untrusted. It speaks PCP, NAT-PMP and UPnP, in this order. The protocols are implemented here,
+//! untrusted. It speaks UPnP, PCP and NAT-PMP, in this order. The protocols are implemented here,
 //! because the existing libraries all open their own sockets. IPv6 firewall control over UPnP is
 //! not supported, because it accepts calls only over IPv6. Mappings are not removed at shutdown: a
 //! restarting node needs them again, and the router expires them automatically.

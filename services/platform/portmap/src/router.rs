@@ -3,7 +3,7 @@
 use crate::nonce::Secret;
 use crate::port_control_client::{IPV4, IPV6, PortControlClient};
 use crate::resets::Resets;
-use crate::upnp_client::{Entry, UpnpClient};
+use crate::upnp_client::{Entry, Opened, UpnpClient};
 use crate::{Failure, Lease, Port, Transport};
 use protocol::addresses::is_private_address;
 use runtime::Bus;
@@ -142,20 +142,25 @@ impl<'a> Router<'a> {
         matches!(self.history.probe, Some((_, true)))
     }
 
+    /// Tries UPnP first, by which MiniUPnPd renews a mapping in place. By PCP and NAT-PMP it deletes
+    /// the mapping and adds it again, and refuses the visitors who connect in between.
     async fn request(&mut self, port: Port, lease: Lease) -> Result<(), Failure> {
+        let own = self.own_address().ok_or(Failure::NoRouter)?;
+        let by_upnp = self.request_by_upnp(own, port, lease).await;
+        if by_upnp == Ok(Opened::Accepted) && self.public_address().is_some() {
+            return Ok(());
+        }
         let client = self.port_control.as_mut().ok_or(Failure::NoRouter)?;
-        let (own, first) = (client.own.ip(), client.open(port, lease).await);
+        let by_port_control = client.open(port, lease).await;
         if let Some(epoch_s) = client.epoch_s.take() {
             self.history.resets.record_epoch(epoch_s);
         }
         self.check_public()?;
-        if let Ok(()) | Err(Failure::DoubleNat) = first {
-            return first;
-        }
-        match self.request_by_upnp(own, port, lease).await {
+        match (by_upnp, by_port_control) {
+            (_, decided @ (Ok(()) | Err(Failure::DoubleNat))) => decided,
             // A refusal is more informative than no response.
-            Err(Failure::NoResponse | Failure::Unsupported) => first,
-            second => second,
+            (Err(Failure::NoResponse | Failure::Unsupported), failed) => failed,
+            (by_upnp, _) => by_upnp.map(drop),
         }
     }
 
@@ -164,7 +169,7 @@ impl<'a> Router<'a> {
         own: IpAddr,
         port: Port,
         lease: Lease,
-    ) -> Result<(), Failure> {
+    ) -> Result<Opened, Failure> {
         if self.upnp.is_none() {
             self.upnp = Some(UpnpClient::discover(self.bus, own).await);
         }
@@ -174,7 +179,7 @@ impl<'a> Router<'a> {
         let entry = client.look_up(port).await;
         if lease == Lease::Probe && matches!(entry, Entry::Foreign(_)) {
             // Some routers would replace the mapping of the other device.
-            return Ok(());
+            return Ok(Opened::Accepted);
         }
         let result = client.open(port, entry, lease).await;
         if lease != Lease::Probe {

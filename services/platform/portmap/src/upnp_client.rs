@@ -45,6 +45,15 @@ pub(crate) enum Entry {
     Unknown,
 }
 
+/// Why a port is open.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Opened {
+    Accepted,
+    /// The router has refused the request, but has the mapping. The operator has added it manually,
+    /// or it belongs to another protocol, which must renew it.
+    Already,
+}
+
 impl UpnpClient {
     /// Chooses the best WAN connection. Routers also list unused connections, such as PPP on a
     /// cable line.
@@ -95,7 +104,12 @@ impl UpnpClient {
     }
 
     /// Opens or renews a port. `entry` is its current state.
-    pub(crate) async fn open(&self, port: Port, entry: Entry, lease: Lease) -> Result<(), Failure> {
+    pub(crate) async fn open(
+        &self,
+        port: Port,
+        entry: Entry,
+        lease: Lease,
+    ) -> Result<Opened, Failure> {
         let add = async |seconds| {
             let arguments = upnp::mapping(port, self.own, seconds);
             self.call("AddPortMapping", &arguments).await
@@ -108,10 +122,9 @@ impl UpnpClient {
             let _ = self.call("DeletePortMapping", &upnp::port(port)).await;
         }
         match (added, entry) {
-            (Ok(_), _) => Ok(()),
+            (Ok(_), _) => Ok(Opened::Accepted),
             _ if self.is_down => Err(Failure::Other("has no internet connection (UPnP)".into())),
-            // The operator has forwarded the port manually.
-            (_, Entry::Own) => Ok(()),
+            (_, Entry::Own) => Ok(Opened::Already),
             (_, Entry::Foreign(_)) => Err(Failure::Taken),
             // MiniUPnPd also reports a conflict for a port that its rules forbid.
             (Err(upnp::CONFLICT), _) => Err(Failure::Unavailable),
