@@ -76,6 +76,9 @@ pub struct Group {
     pub(super) gate: Rc<Gate>,
     /// Set when this node rejoins the group: the leader's last entry at that time.
     pub(super) rejoin_point: Cell<Option<Option<LogId>>>,
+    /// The end of this node's log when its rejoin began, until it receives an append. No member
+    /// relies on that log, so it is no reason to reject a candidate.
+    pub(super) void_log: Cell<Option<LogId>>,
     /// The durable progress that each other node reported about itself while it was leader.
     pub(super) leader_marks: RefCell<BTreeMap<u64, Mark>>,
     /// On the leader: the members that have lost promises, with the time of their latest report.
@@ -171,6 +174,7 @@ impl Group {
             transfer_term,
             gate: Rc::new(gate),
             rejoin_point: Cell::new(None),
+            void_log: Cell::new(None),
             leader_marks: RefCell::default(),
             loss_reports: RefCell::default(),
             last_contact: Cell::new(Instant::now()),

@@ -179,10 +179,23 @@ impl Group {
     pub fn begin_rejoin(&self, rejoin_point: &[u8], known_mark: Mark) -> Result<(), Error> {
         let rejoin_point: RejoinPoint =
             encoding::decode(rejoin_point, "response from another node")?;
+        self.rejoin_from(rejoin_point.leader, rejoin_point.last, known_mark)
+    }
+
+    /// Admits `leader` and later ones. The rejoin is complete when the log reaches `last`.
+    pub(super) fn rejoin_from(
+        &self,
+        leader: Vote,
+        last: Option<LogId>,
+        known_mark: Mark,
+    ) -> Result<(), Error> {
         self.count_rejoin(known_mark)?;
-        self.rejoin_point.set(Some(rejoin_point.last));
+        self.rejoin_point.set(Some(last));
+        if self.promise_state() == PromiseState::PromisesLost {
+            self.void_log.set(self.shard.raft_state().last);
+        }
         // A voter that has missed its own removal may still count this node's vote.
-        self.gate.rejoin(rejoin_point.leader, rejoin_point.last);
+        self.gate.rejoin(leader, last);
         Ok(())
     }
 

@@ -95,9 +95,7 @@ impl Group {
         let Some((vote, last)) = bound.filter(|_| is_lost) else {
             return Ok(false);
         };
-        self.count_rejoin(known_mark)?;
-        self.rejoin_point.set(Some(last));
-        self.gate.rejoin(vote, last);
+        self.rejoin_from(vote, last, known_mark)?;
         Ok(true)
     }
 

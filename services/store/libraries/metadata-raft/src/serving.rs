@@ -36,13 +36,13 @@ impl Group {
                     }
                     false => self.gate.admit_candidate(&request.vote).await?,
                 }
-                self.gate.check_log(request.last_log_id)?;
+                let request = self.check_log(request)?;
                 encode(&self.raft.vote(request).await.map_err(raft_error)?)
             }
             RaftMessage::PreVote(bytes) => {
                 let request: VoteRequest<Types> = encoding::decode(&bytes, MESSAGE)?;
                 self.gate.admit_candidate(&request.vote).await?;
-                self.gate.check_log(request.last_log_id)?;
+                let request = self.check_log(request)?;
                 encode(&self.raft.pre_vote(request).await.map_err(raft_error)?)
             }
             RaftMessage::Transfer(bytes) => {
@@ -54,8 +54,17 @@ impl Group {
         }
     }
 
+    /// A node that has just begun to rejoin votes as if its log ended at the rejoin point. It may not
+    /// stand itself, so with two voters a longer log would prevent every election.
+    fn check_log(&self, mut request: VoteRequest<Types>) -> Result<VoteRequest<Types>, Error> {
+        self.gate.check_log(request.last_log_id)?;
+        request.last_log_id = request.last_log_id.max(self.void_log.get());
+        Ok(request)
+    }
+
     async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Vec<u8>, Error> {
         self.gate.admit(&request.vote).await?;
+        self.void_log.set(None);
         let received = Instant::now();
         self.last_contact.set(received);
         if let Some(committed) = request.leader_commit {

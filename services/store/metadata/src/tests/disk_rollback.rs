@@ -388,6 +388,37 @@ fn restored_node_of_two_follows_the_other() {
 }
 
 #[test]
+fn rejoining_node_of_two_elects_the_other_despite_a_longer_log() {
+    World::run(1, 1, |world| async move {
+        world.create_cluster(2).await;
+        let bucket = world.bucket("n1", "home").await;
+        write(&world, "n1", bucket, 1).await;
+        wait_until_idle().await;
+        let lost = world.leader(0).unwrap();
+        let other = world.other_than(&lost);
+        let group = world.node(&lost).parts.store.groups()[0].clone();
+        // Both store the first entry, and only the leader the second. Neither is committed.
+        for (from, to) in [(&other, &lost), (&lost, &other)] {
+            world.cut(from, to);
+            let commit = group.commit_blank_entry();
+            let committed = tokio::time::timeout(Duration::from_millis(200), commit).await;
+            assert!(committed.is_err());
+        }
+        wait_until_idle().await;
+        group.record_loss("a test").unwrap();
+        drop(group);
+        world.kill(&lost);
+        world.heal();
+        world.start(&lost).await;
+
+        assert_eq!(read_with_retries(&world, &other, bucket).await, 1);
+        let has_rejoined = || intact_shards(&world, &lost) == 1;
+        world.wait_until("it has rejoined", has_rejoined).await;
+        write(&world, &lost, bucket, 2).await;
+    });
+}
+
+#[test]
 fn restored_node_of_two_rejoins_during_a_transfer_to_it() {
     World::run(11, 1, |world| async move {
         world.create_cluster(2).await;
