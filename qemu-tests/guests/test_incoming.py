@@ -140,7 +140,7 @@ def test_changes_expose_no_port_by_accident(node, install):
     def update(*options):
         return install(node, "safe", services, "--watch", 0, *options)
 
-    assert "internet at 0.0.0.0:90," in update("--listen", "0.0.0.0:89", "--listen", "0.0.0.0:90:6999")
+    assert "internet at 0.0.0.0:86," in update("--listen", "0.0.0.0:85", "--listen", "0.0.0.0:86:6999")
     assert "internet at" not in update("--shared-network") + update("--separate-networks")
     services["db"]["ports"] = ["5432-5471:6999-7038"]
     assert "5432" not in update()
