@@ -264,16 +264,21 @@ impl PeerLinks {
         answer.map_err(|_| {
             let ms = timeout.as_millis();
             let why = message!("no-response-within", "no response within {ms} ms", ms);
-            let why = about_node(node, why);
-            let mut failures = self.failures.borrow_mut();
-            failures
-                .entry(node.into())
-                .or_insert((Instant::now(), why.clone()));
-            PeerLinkError::Lost(why)
+            self.record_loss(node, why)
         })?
     }
 
-    /// Whether a call to the node has timed out or could not be sent since its last response.
+    /// Records that the node has not responded. The next call to it is still sent.
+    fn record_loss(&self, node: &str, why: Message) -> PeerLinkError {
+        let why = about_node(node, why);
+        let mut failures = self.failures.borrow_mut();
+        failures
+            .entry(node.into())
+            .or_insert((Instant::now(), why.clone()));
+        PeerLinkError::Lost(why)
+    }
+
+    /// Whether a call to the node has failed since its last response.
     pub fn has_failed(&self, node: &str) -> bool {
         self.failures.borrow().contains_key(node)
     }
@@ -290,9 +295,7 @@ impl PeerLinks {
                 Ok(answer)
             }
             // The node has received the call, or may have received it.
-            Err(error @ CallError::Lost) => {
-                Err(PeerLinkError::Lost(about_node(node, error.message())))
-            }
+            Err(error @ CallError::Lost) => Err(self.record_loss(node, error.message())),
             Err(error) => {
                 let why = about_node(node, error.message());
                 if error != CallError::TooLong {

@@ -132,8 +132,8 @@ impl Proposer {
         }
     }
 
-    /// A write to a node that is off takes long to fail, and cannot be repeated. So a doubtful node
-    /// must answer a ping first.
+    /// A write to a node that is off takes long to fail, and one to a node that keeps crashing is
+    /// lost. Neither can be repeated, so a doubtful node must answer a ping first.
     async fn ask_candidate(
         &self,
         group: &Group,
@@ -142,8 +142,7 @@ impl Proposer {
         is_idempotent: bool,
     ) -> Result<PeersAnswer, PeerLinkError> {
         let is_doubtful = match evidence {
-            Evidence::Contact => false,
-            Evidence::Hint => self.peer_links.has_failed(node),
+            Evidence::Contact | Evidence::Hint => self.peer_links.has_failed(node),
             Evidence::Guess => true,
         };
         if is_doubtful && !is_idempotent {
