@@ -92,6 +92,22 @@ fn writes_from_outside_the_group_avoid_silent_nodes() {
 }
 
 #[test]
+fn second_write_waits_for_the_successor_of_a_crashing_leader() {
+    World::run(1, 1, |world| async move {
+        world.create_cluster(3).await;
+        let bucket = world.bucket("n1", "home").await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let leader = world.leader(0).unwrap();
+        let follower = world.other_than(&leader);
+        world.net.do_killed_nodes_accept.set(true);
+        world.kill(&leader);
+        let write = || world.call(&follower, put(bucket, "k", 1, Precondition::None));
+        write().await.unwrap_err();
+        write().await.unwrap();
+    });
+}
+
+#[test]
 fn outdated_roster_costs_no_voter() {
     World::run(1, 1, |world| async move {
         world.create_cluster(2).await;

@@ -83,6 +83,8 @@ pub(crate) struct Net {
     /// Blocked connections, from a sender to a receiver.
     cut: RefCell<BTreeSet<(String, String)>>,
     nodes: RefCell<BTreeMap<String, Rc<RunningNode>>>,
+    /// Whether a killed node accepts connections and closes them, like one that keeps crashing.
+    do_killed_nodes_accept: Cell<bool>,
     /// The number of calls between nodes.
     calls: Cell<u64>,
     /// The total size of the calls to each node.
@@ -155,7 +157,10 @@ impl PeerTransport for Port {
             net.downlink.carry(node, bytes.len()).await;
             net.transmit(&self.from, node).await;
             let target = net.nodes.borrow().get(node).cloned();
-            let target = target.ok_or(CallError::NotSent)?;
+            let target = target.ok_or(match net.do_killed_nodes_accept.get() {
+                true => CallError::Lost,
+                false => CallError::NotSent,
+            })?;
             let once = matches!(
                 call,
                 PeersCall::Ask { .. } | PeersCall::Propose { .. } | PeersCall::Bring { .. }
@@ -267,6 +272,7 @@ impl World {
                     ahead_ms: RefCell::default(),
                     cut: RefCell::default(),
                     nodes: RefCell::default(),
+                    do_killed_nodes_accept: Cell::new(false),
                     calls: Cell::new(0),
                     bytes_to: RefCell::default(),
                     message_bytes: Cell::new(0),
