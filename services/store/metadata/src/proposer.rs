@@ -236,6 +236,12 @@ impl Proposer {
         self.store.is_alone()
     }
 
+    /// Whether this node's registry has a layout of blocks, or may have had one.
+    pub(crate) fn may_have_layout(&self) -> bool {
+        let registry = self.registry();
+        registry.is_discarded() || !matches!(metadata_state::layout(registry.rows()), Ok(None))
+    }
+
     /// Whether the cluster has no other node. [`Self::is_alone`] is also true beside gateways, and
     /// beside nodes without a role.
     pub(crate) fn is_only_node(&self) -> bool {

@@ -90,10 +90,7 @@ impl BlockLayout {
     /// Whether other nodes may have blocks, too. Becomes true before the block-store is told, and
     /// never reverts.
     pub(crate) fn is_shared(&self) -> bool {
-        let registry = self.proposer.registry();
-        let has_layout = || {
-            registry.is_discarded() || !matches!(metadata_state::layout(registry.rows()), Ok(None))
-        };
+        let has_layout = || self.proposer.may_have_layout();
         let shared = self.shared.get().unwrap_or_else(has_layout);
         self.shared.set(Some(shared));
         shared

@@ -438,13 +438,17 @@ impl Sweep {
         Ok(deleted.len() as u64)
     }
 
-    async fn delete_fenced(
+    pub(crate) async fn delete_fenced(
         &self,
         fenced: Vec<BlockRef>,
         since: Option<Epoch>,
     ) -> Result<Vec<BlockRef>, MetadataError> {
         if let Some(since) = since {
             self.raise_barriers(since).await?;
+        } else if !self.proposer.is_alone() || self.proposer.may_have_layout() {
+            // Another node may have got its placement first, and rely on a copy in this store.
+            let why = "garbage collection is postponed until the block-store has the layout";
+            return Err(unavailable(why));
         }
         let blocks = self.unreferenced(fenced, since).await?;
         if blocks.is_empty() {

@@ -117,6 +117,44 @@ fn reference_check_requires_a_committed_barrier() {
 }
 
 #[test]
+fn store_without_a_placement_is_swept_only_while_its_node_is_standalone() {
+    async fn is_postponed(world: &World, node: &str) -> bool {
+        let node = world.node(node);
+        let sweep = node.parts.service.sweep.clone();
+        let task = async move { sweep.delete_fenced(vec![block(1)], None).await };
+        // There is no block-store here, so a deletion fails as well.
+        let error = node.set.spawn_local(task).await.unwrap().unwrap_err();
+        error.to_string().contains("has the layout")
+    }
+    World::run(34, 2, |world| async move {
+        world.create_cluster(1).await;
+        assert!(!is_postponed(&world, "n1").await);
+        let role = protocol::metadata::Role {
+            key: key_of("n1"),
+            zone: "zone-1".into(),
+            capacity_bytes: 1 << 30,
+        };
+        let begin = AnyChange::Layout(metadata_state::LayoutChange::Begin { role });
+        let proposer = world.node("n1").parts.service.proposer.clone();
+        let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
+        let (version, node) = (100, nodes[0].clone());
+        let found = AnyChange::Cluster(metadata_state::ClusterChange::Found {
+            cluster,
+            version,
+            node,
+        });
+        for change in [found, begin] {
+            proposer.propose(proposer.registry(), change).await.unwrap();
+        }
+        assert!(is_postponed(&world, "n1").await);
+    });
+    World::run(34, 2, |world| async move {
+        world.create_cluster(2).await;
+        assert!(is_postponed(&world, "n2").await);
+    });
+}
+
+#[test]
 fn forwarded_write_with_blocks_needs_a_witness() {
     World::run(33, 2, |world| async move {
         world.create_cluster(3).await;

@@ -33,6 +33,8 @@
 //! responses, restarts and new leaders only delay the write or a step, or lose marks. It relies on
 //! these facts:
 //! - Epochs rise across restarts, and a new disk is a new store.
+//! - A store without a placement begins no epoch. So once a layout exists, nothing is deleted from
+//!   such a store.
 //! - A copy of an object needs blocks that are referenced in its own shard at that moment. So a
 //!   write that introduced these blocks came before it.
 //! - The copies named in a witness are enough for durability. Another node may remove a copy that
