@@ -13,7 +13,7 @@ use crate::pack_format::{
 };
 use crate::pins::LocalId;
 use crate::shared::Shared;
-use protocol::block::{BlockError, BlockId, HashKey};
+use protocol::block::{BlockError, BlockId, BlockRef, HashKey};
 use protocol::text::os_error;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
@@ -45,6 +45,9 @@ pub(crate) struct Packs<D: Disk> {
     cache: RefCell<PackCache<D::File>>,
     append_queue: append::AppendQueue<D::File>,
     warned_no_hole_punching: Cell<bool>,
+    /// The blocks whose records the start has cleared. A record that was damaged after its sync
+    /// looks the same as a torn one.
+    pub(crate) torn_blocks: RefCell<Vec<BlockRef>>,
 }
 
 /// The open packs, each with the time of its last use.

@@ -161,6 +161,7 @@ impl<D: Disk> Store<D> {
             self.replication.clone().run_measurements(),
             self.replication.clone().count_packed_records(),
             self.replication.clone().run_repairs(),
+            self.replication.check_torn_blocks(),
             self.replication.clone().run_unreferenced_reviews(),
             crate::files::recount::recount(self.files.clone()),
             self.files.run_mover(),

@@ -148,6 +148,7 @@ impl<D: Disk> Packs<D> {
             cache: RefCell::new(cache),
             append_queue: AppendQueue::new(),
             warned_no_hole_punching: Cell::new(false),
+            torn_blocks: RefCell::default(),
         }
     }
 

@@ -37,8 +37,9 @@ const SPARSE_DIVISOR: u64 = 8;
 
 /// Records whose space has yet to be freed.
 pub(crate) struct ReclaimQueue {
-    /// The id and length of each record. It stays here until its removal has ended.
-    records: RefCell<BTreeMap<PackPosition, (BlockId, u32)>>,
+    /// The length of each record. It stays here until its removal has ended. A start reuses the
+    /// pages of a damaged record, so two ids can have the same position.
+    records: RefCell<BTreeMap<(PackPosition, BlockId), u32>>,
     /// Whether the reclaim task is running. Also set while startup replays records into the index.
     is_running: Cell<bool>,
     /// The session that pins records while they move.
@@ -66,6 +67,11 @@ impl<D: Disk + Clone> Packs<D> {
         let packs = Rc::new(packs);
         let replay_start = packs.replay_start(indexed_to).await?;
         packs.index_since(replay_start).await?;
+        // A record with an index entry was synced, so it was not torn. The read reports the damage.
+        let torn_blocks = packs.torn_blocks.borrow().clone();
+        for block in torn_blocks {
+            let _ = packs.read_by_id(&block.id).await;
+        }
         packs.record_reuse(indexed_to).await?;
         packs.reclaim_queue.is_running.set(false);
         packs.schedule_reclaim();
@@ -273,7 +279,7 @@ impl<D: Disk> Packs<D> {
         self.reclaim_queue
             .records
             .borrow_mut()
-            .insert((pack, page), (id, length));
+            .insert(((pack, page), id), length);
         self.schedule_reclaim();
     }
 
@@ -324,12 +330,12 @@ impl<D: Disk> Packs<D> {
         let records = self.reclaim_queue.records.borrow().clone();
         self.flush_index(index).await?;
         let mut packs = BTreeSet::new();
-        for ((pack, page), (id, length)) in records {
+        for (((pack, page), id), length) in records {
             self.remove(&id, length, pack, page).await?;
             self.reclaim_queue
                 .records
                 .borrow_mut()
-                .remove(&(pack, page));
+                .remove(&((pack, page), id));
             packs.insert(pack);
         }
         for number in packs {
@@ -403,7 +409,7 @@ impl<D: Disk> Packs<D> {
             self.reclaim_queue
                 .records
                 .borrow()
-                .contains_key(&(pack, page))
+                .contains_key(&((pack, page), id))
         };
         if is_discarded() {
             return Ok(false);

@@ -11,6 +11,7 @@ use crate::data_dir::PackKind;
 use crate::disk::{Disk, DiskFile, SyncMode};
 use crate::index::Index;
 use crate::pack_format::{HEAD_PAGES, Header};
+use crate::replication::block_ref;
 use crate::shared::Shared;
 use protocol::block::BlockError;
 use protocol::text::count;
@@ -99,6 +100,8 @@ impl<D: Disk> Packs<D> {
             has_read_error |= is_intact.is_err();
             if is_intact == Ok(false) {
                 torn.push((record.page, record_end));
+                let block = block_ref(record.header.id, record.header.length);
+                self.torn_blocks.borrow_mut().push(block);
                 // Its gap is cleared with the next complete record, or with the tail.
                 continue;
             }

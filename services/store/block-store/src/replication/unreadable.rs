@@ -31,6 +31,19 @@ impl<D: Disk> Replication<D> {
         }
     }
 
+    /// Records the referenced blocks among those that the start has cleared as torn. They count as
+    /// unreadable until a reachable replica has them.
+    pub(crate) async fn check_torn_blocks(&self) {
+        for blocks in self.files.packs.torn_blocks.take().chunks(LIST_MAX) {
+            let unreferenced = self
+                .inquiries
+                .unreferenced(blocks.to_vec(), Vec::new())
+                .await;
+            let referenced = blocks.iter().filter(|one| !unreferenced.contains(&one.id));
+            referenced.for_each(|block| self.record_unreadable(block));
+        }
+    }
+
     pub(crate) fn record_unreadable(&self, block: &BlockRef) {
         let UnreadableBlocks(blocks) = &mut *self.unreadable.borrow_mut();
         if blocks.len() < LIST_MAX {

@@ -142,6 +142,45 @@ fn repair_into_the_same_page_hides_no_earlier_record() {
 }
 
 #[test]
+fn block_in_the_pages_of_a_damaged_one_is_removed_together_with_it() {
+    // A start finds the record with damaged contents, but not the one with a damaged header.
+    for (byte, damaged) in [(5_000, 1), (40, 0)] {
+        run(async {
+            tokio::time::pause();
+            let data = tempfile::tempdir().unwrap();
+            let node = start_clustered(data.path()).await;
+            let old = put_all(&node, 3, 9_000).await;
+            let pack = only_file(data.path(), "named");
+            let page_of = |block: &BlockRef| {
+                let bytes = std::fs::read(&pack).unwrap();
+                let mut pages = bytes.chunks(PAGE_BYTES);
+                pages.position(|page| page[32..64] == block.id.0)
+            };
+            let wait_for_removal = async |block| {
+                let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+                while page_of(block).is_some() {
+                    assert!(tokio::time::Instant::now() < deadline, "no space is freed");
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+            };
+            // A removal writes the index.
+            sweep(&node, &old[..1]).await;
+            wait_for_removal(&old[0]).await;
+            node.crash().await;
+            let page = page_of(&old[2]).unwrap();
+            flip_bit(&pack, (page * PAGE_BYTES + byte) as u64);
+
+            let node = start_clustered(data.path()).await;
+            assert_eq!(usage(&node.connect()).await.damaged, damaged);
+            let new = put_all(&node, 1, 8_500).await;
+            assert_eq!(page_of(&new[0]), Some(page));
+            sweep(&node, &[new[0], old[2]]).await;
+            wait_for_removal(&new[0]).await;
+        });
+    }
+}
+
+#[test]
 fn damaged_index_is_rebuilt_from_the_packs() {
     run(async {
         let data = tempfile::tempdir().unwrap();

@@ -258,3 +258,31 @@ fn damaged_block_of_an_interrupted_upload_is_forgotten() {
         assert_eq!(usage(&cluster.client(0)).await.damaged, 0);
     });
 }
+
+#[test]
+fn block_cleared_as_torn_is_unreadable_while_its_other_copy_is_offline() {
+    for is_referenced in [true, false] {
+        run(async {
+            let mut cluster = Cluster::of(3).await;
+            cluster.set_placement(1, THREE, None).await;
+            cluster.isolate(2);
+            let bytes = test_bytes(1, 9_000);
+            let block = put_small(&cluster.client(0), &bytes).await.unwrap();
+            if !is_referenced {
+                cluster.network.deleted.borrow_mut().insert(block.id);
+            }
+            assert!(cluster.damage(1, &block, 5_000));
+            cluster.crash(0).await;
+            cluster.crash(1).await;
+            cluster.heal();
+            cluster.start(1).await;
+            let store = cluster.replication(1);
+            store.check_torn_blocks().await;
+            let expected = Vec::from_iter(is_referenced.then_some(block));
+            assert_eq!(store.list_unreadable().await, expected);
+            assert_eq!(usage(&cluster.client(1)).await.damaged, 0);
+            cluster.start(0).await;
+            assert_eq!(store.list_unreadable().await, []);
+        });
+    }
+}
