@@ -489,39 +489,30 @@ impl<'a> Assessor<'a> {
         }
         let has_offline_node = self.has_offline_node();
         for (zone, partitions) in &count.critical_zones {
-            let (message, remedy) = match (count.only_zone.contains(zone), has_offline_node) {
-                (true, _) => (
-                    message!(
-                        "all-copies-in-zone",
-                        "all copies of {partitions} of {all} partitions are there",
-                        partitions,
-                        all
-                    ),
-                    Advice(self.health).copies_outside(zone),
+            let assigned = count.only_zone.get(zone);
+            let message = match assigned == Some(partitions) {
+                true => message!(
+                    "all-copies-in-zone",
+                    "all copies of {partitions} of {all} partitions are there",
+                    partitions,
+                    all
                 ),
-                (false, true) => (
-                    message!(
-                        "complete-only-in-zone",
-                        "{partitions} of {all} partitions are complete nowhere else",
-                        partitions,
-                        all
-                    ),
-                    message!(
-                        "bring-back-or-change-layout",
-                        "Bring the offline nodes back, or change the layout so that other nodes make copies: see below."
-                    ),
+                false => message!(
+                    "complete-only-in-zone",
+                    "{partitions} of {all} partitions are complete nowhere else",
+                    partitions,
+                    all
                 ),
-                (false, false) => (
-                    message!(
-                        "complete-only-in-zone",
-                        "{partitions} of {all} partitions are complete nowhere else",
-                        partitions,
-                        all
-                    ),
-                    message!(
-                        "wait-for-copies",
-                        "The nodes copy the missing blocks automatically. If this persists, see `trousseau logs block-store` on each node."
-                    ),
+            };
+            let remedy = match (assigned, has_offline_node) {
+                (Some(_), _) => Advice(self.health).copies_outside(zone),
+                (None, true) => message!(
+                    "bring-back-or-change-layout",
+                    "Bring the offline nodes back, or change the layout so that other nodes make copies: see below."
+                ),
+                (None, false) => message!(
+                    "wait-for-copies",
+                    "The nodes copy the missing blocks automatically. If this persists, see `trousseau logs block-store` on each node."
                 ),
             };
             self.add_alert(

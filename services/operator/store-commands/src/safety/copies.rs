@@ -34,8 +34,9 @@ pub(super) struct Copies {
     /// Zones whose loss would destroy the last complete copy, each with the number of partitions
     /// affected.
     pub(super) critical_zones: BTreeMap<String, usize>,
-    /// Zones that hold every replica of a partition, which only a layout change can fix.
-    pub(super) only_zone: BTreeSet<String>,
+    /// Zones that hold every replica of a partition, which only a layout change can fix, each with
+    /// the number of such partitions.
+    pub(super) only_zone: BTreeMap<String, usize>,
 }
 
 /// One partition's replicas, grouped by state.
@@ -132,7 +133,7 @@ impl Copies {
         for zone in zones(candidates) {
             *self.critical_zones.entry(zone.to_owned()).or_default() += 1;
             if holders.all.iter().all(|holder| holder.zone == zone) {
-                self.only_zone.insert(zone.to_owned());
+                *self.only_zone.entry(zone.to_owned()).or_default() += 1;
             }
         }
     }

@@ -305,6 +305,18 @@ fn copies_in_one_zone_are_lost_together() {
 }
 
 #[test]
+fn partitions_with_an_incomplete_copy_elsewhere_do_not_count_as_assigned_to_one_zone() {
+    let mut health = cluster(&["lille", "lille", "nantes"]);
+    let layout = health.layout.as_mut().unwrap();
+    layout.placed.partitions[..100].fill(vec![0, 1]);
+    layout.complete.fill(vec![0, 1]);
+    let finding = &assess(&health).findings[0];
+    let expected = "256 of 256 partitions are complete nowhere else";
+    assert!(finding.message.contains(expected), "{finding:?}");
+    assert!(finding.remedy.contains("layout"), "{finding:?}");
+}
+
+#[test]
 fn two_copies_protect_the_data_but_not_availability() {
     let mut health = cluster(&["lille", "nantes"]);
     check(
