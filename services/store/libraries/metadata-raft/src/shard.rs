@@ -201,12 +201,16 @@ impl Shard {
     }
 
     /// Saves the last committed entry. It is only a hint for the next start, so it is written
-    /// lazily with the next entries.
+    /// lazily with the next entries. The first commit of a leader is written at once, because it can
+    /// cover a long backlog, whose rows a snapshot would send again after a crash.
     pub(crate) fn save_committed(&self, committed: Option<LogId>) -> Result<(), Error> {
         if let Some(committed) = &committed {
             self.disk.set_committed(self.number, encode(committed)?);
         }
-        self.raft_state.borrow_mut().committed = committed;
+        let before = std::mem::replace(&mut self.raft_state.borrow_mut().committed, committed);
+        if before.map(|id| id.leader_id) != committed.map(|id| id.leader_id) {
+            self.disk.log_for_writers(self.number, Vec::new(), None, 1);
+        }
         Ok(())
     }
 
