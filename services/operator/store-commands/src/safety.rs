@@ -250,7 +250,7 @@ pub(crate) fn assess_with(
     }
     assessor.layout();
     assessor.unreadable(&safety.damage);
-    data.unknown |= assessor.may_need_unknown_copy(&safety.damage);
+    assessor.unknown_last_copies(&safety.damage, &mut data);
     let level = assessor.findings.iter().map(|finding| finding.level).max();
     let level = level.unwrap_or(Level::Note);
     let summary = match (level, assessor.has_offline_node()) {

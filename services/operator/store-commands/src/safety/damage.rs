@@ -1,6 +1,6 @@
 //! Reports the objects that cannot be read, and what damage leaves unknown.
 
-use super::{Assessor, Kind, Level};
+use super::{Assessor, Kind, Level, Losses};
 use protocol::cluster::NodeKey;
 use protocol::damage::{Damage, DamagedObject};
 use protocol::health::NodeReport;
@@ -17,11 +17,29 @@ fn has_damaged_blocks(node: &NodeReport) -> bool {
 }
 
 impl Assessor<'_> {
-    /// Whether the last intact copy of a damaged block may be on an offline member, or be a stray.
-    /// The tallies show neither.
-    pub(super) fn may_need_unknown_copy(&self, damage: &Damage) -> bool {
-        let has_damage = damage.blocks > 0 || self.health.nodes.iter().any(has_damaged_blocks);
-        (has_damage && self.offline_members().next().is_some()) || self.may_need_stray()
+    /// Marks `data` as unknown if the last intact copy of a damaged block may be on an offline
+    /// member, or be a stray. The tallies show neither.
+    pub(super) fn unknown_last_copies(&mut self, damage: &Damage, data: &mut Losses) {
+        let nodes = self.health.nodes.iter();
+        let damaged = nodes.filter(|node| has_damaged_blocks(node));
+        let names = self.names(damaged.map(|node| &node.key));
+        let has_damage = damage.blocks > 0 || !names.is_empty();
+        let is_unknown =
+            (has_damage && self.offline_members().next().is_some()) || self.may_need_stray();
+        data.unknown |= is_unknown;
+        // The summary mentions the doubt only if no zone is known to be critical.
+        if is_unknown && data.zones.is_empty() && !names.is_empty() {
+            self.add(
+                Kind::new("copies-unknown"),
+                Level::Note,
+                message!(
+                    "copies-of-damaged-blocks",
+                    "Until the damaged blocks on {names} are repaired, it is unknown how many intact copies they have.",
+                    names
+                ),
+                message!("repeat-status", "Run `trousseau status` again in a minute."),
+            );
+        }
     }
 
     /// Whether all replicas of a partition have damaged blocks, and there is another member.

@@ -160,6 +160,7 @@ export default {
   "copies-comparing": "Les copies sur {names} sont en cours de comparaison avec celles des autres nœuds ; en attendant, {meanwhile}.",
   "copies-counting": "Les copies sur {names} ne sont pas encore connues : le comptage des blocs est en cours, ou il y a trop de petits blocs à comparer.",
   "copies-counting-advice": "Relancez `trousseau status` dans quelques minutes.",
+  "copies-of-damaged-blocks": "Tant que les blocs endommagés sur {names} ne sont pas réparés, le nombre de leurs copies intactes est inconnu.",
   "copies-on-former-members": "Les seules copies étaient sur d’anciens membres du cluster ({nodes}). Envoyez de nouveau ces objets, ou supprimez-les.",
   "copies-pending": "Les copies de {blocks} seront faites au retour des nœuds hors ligne.",
   "copies-unreported": "Des blocs de {names} restent à copier. Les nœuds d’une version antérieure, et ceux qui viennent de démarrer, n’indiquent pas où ces copies manquent.",

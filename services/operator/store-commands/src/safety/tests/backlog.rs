@@ -219,6 +219,21 @@ fn stray_may_be_the_last_copy_if_all_replicas_have_damage() {
 }
 
 #[test]
+fn finding_explains_why_damage_leaves_the_losses_unknown() {
+    let mut health = cluster(&["lille", "nantes", "brest"]);
+    take_offline(&mut health, 3);
+    let report = health.nodes[0].said.as_mut().unwrap();
+    report.usage.as_mut().unwrap().damaged = 1;
+    let assessment = assess(&Safety::from(health));
+    assert!(assessment.summary.contains("not known yet: see below"));
+    let last = &assessment.findings.last().unwrap().message;
+    assert!(
+        last.starts_with("Until the damaged blocks on n1 are"),
+        "{last}"
+    );
+}
+
+#[test]
 fn offline_node_may_have_the_last_copy_of_a_damaged_block() {
     let is_unknown = |damaged, unreadable, is_offline| {
         let mut health = cluster(&["lille", "nantes", "brest"]);
