@@ -34,6 +34,20 @@ async fn sweep(node: &Node, blocks: &[BlockRef]) {
     assert_eq!(delete(&client, blocks).await, blocks);
 }
 
+fn page_of(pack: &Path, block: &BlockRef) -> Option<usize> {
+    let bytes = std::fs::read(pack).unwrap();
+    let mut pages = bytes.chunks(PAGE_BYTES);
+    pages.position(|page| page[32..64] == block.id.0)
+}
+
+async fn wait_for_removal(pack: &Path, block: &BlockRef) {
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+    while page_of(pack, block).is_some() {
+        assert!(tokio::time::Instant::now() < deadline, "no space is freed");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
 #[test]
 fn small_blocks_in_a_cluster_survive_a_crash_in_packs() {
     run(async {
@@ -114,26 +128,17 @@ fn repair_into_the_same_page_hides_no_earlier_record() {
         let node = start_clustered(data.path()).await;
         let blocks = put_all(&node, 3, 9_000).await;
         let pack = only_file(data.path(), "named");
-        let page_of = |block: &BlockRef| {
-            let bytes = std::fs::read(&pack).unwrap();
-            let mut pages = bytes.chunks(PAGE_BYTES);
-            pages.position(|page| page[32..64] == block.id.0)
-        };
         sweep(&node, &blocks[1..2]).await;
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        while page_of(&blocks[1]).is_some() {
-            assert!(tokio::time::Instant::now() < deadline, "no space is freed");
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
+        wait_for_removal(&pack, &blocks[1]).await;
         node.crash().await;
-        let page = page_of(&blocks[2]).unwrap();
+        let page = page_of(&pack, &blocks[2]).unwrap();
         flip_bit(&pack, (page * PAGE_BYTES + 5_000) as u64);
 
         let node = start_clustered(data.path()).await;
         let (client, bytes) = (node.connect(), test_bytes(7, 9_000));
         let new = put_small(&client, &bytes).await.unwrap();
         put_small(&client, &test_bytes(2, 9_000)).await.unwrap();
-        assert_eq!(page_of(&blocks[2]), Some(page));
+        assert_eq!(page_of(&pack, &blocks[2]), Some(page));
         drop(client);
         node.crash().await;
         let node = start_clustered(data.path()).await;
@@ -151,31 +156,19 @@ fn block_in_the_pages_of_a_damaged_one_is_removed_together_with_it() {
             let node = start_clustered(data.path()).await;
             let old = put_all(&node, 3, 9_000).await;
             let pack = only_file(data.path(), "named");
-            let page_of = |block: &BlockRef| {
-                let bytes = std::fs::read(&pack).unwrap();
-                let mut pages = bytes.chunks(PAGE_BYTES);
-                pages.position(|page| page[32..64] == block.id.0)
-            };
-            let wait_for_removal = async |block| {
-                let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-                while page_of(block).is_some() {
-                    assert!(tokio::time::Instant::now() < deadline, "no space is freed");
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
-            };
             // A removal writes the index.
             sweep(&node, &old[..1]).await;
-            wait_for_removal(&old[0]).await;
+            wait_for_removal(&pack, &old[0]).await;
             node.crash().await;
-            let page = page_of(&old[2]).unwrap();
+            let page = page_of(&pack, &old[2]).unwrap();
             flip_bit(&pack, (page * PAGE_BYTES + byte) as u64);
 
             let node = start_clustered(data.path()).await;
             assert_eq!(usage(&node.connect()).await.damaged, damaged);
             let new = put_all(&node, 1, 8_500).await;
-            assert_eq!(page_of(&new[0]), Some(page));
+            assert_eq!(page_of(&pack, &new[0]), Some(page));
             sweep(&node, &[new[0], old[2]]).await;
-            wait_for_removal(&new[0]).await;
+            wait_for_removal(&pack, &new[0]).await;
         });
     }
 }
