@@ -20,6 +20,13 @@ pub(crate) struct Pinned {
     pub(crate) blocks: Vec<BlockRef>,
 }
 
+impl Pinned {
+    /// Whether the pins have ended with their connection, so that the blocks may be gone.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.client.ended()
+    }
+}
+
 impl Drop for Pinned {
     fn drop(&mut self) {
         let (client, blocks) = (self.client.clone(), std::mem::take(&mut self.blocks));

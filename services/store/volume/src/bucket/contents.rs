@@ -201,8 +201,9 @@ impl Objects for Bucket {
     ) -> Result<(), Error> {
         self.uncache(&frames.key);
         self.retry_write(async |has_failed| {
-            // Metadata may have refused the blocks as stale.
-            let renewed = match has_failed && pinned.is_some() {
+            // Metadata may have refused the blocks as stale, or a sweep may have removed them.
+            let is_stale = |pinned: &Pinned| has_failed || pinned.is_lost();
+            let renewed = match pinned.as_ref().is_some_and(is_stale) {
                 true => Some(self.upload(&sealed).await?),
                 false => None,
             };
