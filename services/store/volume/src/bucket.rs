@@ -268,3 +268,6 @@ fn new_object(etag: String, size: u64, content: Content) -> NewObject {
         content,
     }
 }
+
+#[cfg(test)]
+mod tests;
