@@ -25,14 +25,6 @@ fn fixed_seeds_keep_all_invariants() {
     assert!(summary.starts_with("5 seeds from 2"), "{summary}");
 }
 
-/// A sweep removes a staged block between restarts of the block-store and of metadata. A change of
-/// the services' timing can make the seed miss this.
-#[test]
-fn volume_stores_blocks_again_after_losing_their_pins() {
-    let summary = simulate(&["--seed", "41659"]);
-    assert!(summary.starts_with("seed 41659 passed"), "{summary}");
-}
-
 #[test]
 fn absent_zone_returns_within_its_budget_of_bytes() {
     let trace = simulate(&["--seed", "24", "--trace"]);

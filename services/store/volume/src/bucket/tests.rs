@@ -6,7 +6,7 @@ use protocol::Channel;
 use protocol::applications::VolumeSpec;
 use protocol::block::{BlockAnswer, BlockCall, BlockId, BlockLocation, BlockRef, HashKey};
 use protocol::bus::{Accept, Connect, ConnectAnswer, ConnectCall, Origin};
-use protocol::metadata::{Answer, DataKey, Operation, Reply};
+use protocol::metadata::{Answer, Change, DataKey, Operation, Reply};
 use protocol::wire::Conversation;
 use runtime::Serve;
 use rustix::net::{Shutdown, shutdown};
@@ -46,7 +46,7 @@ impl Node {
                 key: DataKey([3; 32]),
                 header: Header::default(),
             })),
-            Operation::PutObject { object, .. } => {
+            Operation::Change(Change::PutObject { object, .. }) => {
                 if let Content::Blocks(blocks) = object.content {
                     let ids = blocks.iter().map(|block| block.id);
                     self.referenced.borrow_mut().extend(ids);
