@@ -25,10 +25,37 @@ impl<'a> Assessor<'a> {
                     Some(_) => self.check_offline(node, &name),
                     None => self.check_online(node, &name),
                 },
-                standing => self.check_removed(node, &name, standing),
+                Some(standing) => self.check_removed(node, &name, standing),
+                None => {}
             }
         }
+        self.unknown_members();
         self.missing_copies();
+    }
+
+    /// Reports a layout that is newer than the roster. The roster keeps a former member for as long
+    /// as the layout assigns blocks to it, so a node that it lacks has joined since.
+    fn unknown_members(&mut self) {
+        let (Some(roster), Some(layout)) = (&self.health.roster, &self.health.layout) else {
+            return;
+        };
+        let mut holders = layout.placed.holders.iter();
+        if holders.any(|holder| holder.stays && roster.entry(&holder.key).is_none()) {
+            self.settled = false;
+            self.add_alert(
+                Kind::new("members-outdated"),
+                Level::Degraded,
+                "members",
+                message!(
+                    "members-outdated",
+                    "The layout has a new member that this node does not know yet. Its copies are not counted."
+                ),
+                message!(
+                    "members-outdated-advice",
+                    "Run `trousseau status` again in a minute, or on another node."
+                ),
+            );
+        }
     }
 
     /// Reports copies that are waiting for an unreachable node.
@@ -351,7 +378,7 @@ impl<'a> Assessor<'a> {
     }
 
     /// Reports a node that is no longer a member, but still in the layout.
-    fn check_removed(&mut self, node: &NodeReport, name: &str, standing: Option<NodeStatus>) {
+    fn check_removed(&mut self, node: &NodeReport, name: &str, standing: NodeStatus) {
         let partitions = self.health.layout.as_ref().map_or(0, |layout| {
             let mut holders = layout.placed.holders.iter();
             let index = holders.position(|one| one.key == node.key && one.stays);
@@ -361,7 +388,7 @@ impl<'a> Assessor<'a> {
             return;
         }
         let event = match standing {
-            Some(NodeStatus::Left) => message!("has-left", "has left"),
+            NodeStatus::Left => message!("has-left", "has left"),
             _ => message!("was-revoked", "was revoked"),
         };
         let removal = Advice(self.health).removal(&node.key);

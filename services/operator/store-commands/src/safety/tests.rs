@@ -441,6 +441,21 @@ fn revoked_node_has_to_leave_the_layout() {
 }
 
 #[test]
+fn member_that_the_roster_lacks_is_not_called_revoked() {
+    let mut health = cluster(&["lille", "nantes", "brest"]);
+    take_offline(&mut health, 3);
+    health.roster.as_mut().unwrap().nodes.pop();
+    let assessment = assess(&health);
+    let subjects = Vec::from_iter(assessment.findings.iter().map(|one| &one.subject));
+    assert!(subjects.iter().any(|one| *one == "members"), "{subjects:?}");
+    for finding in &assessment.findings {
+        assert!(!finding.message.contains("revoked"), "{finding:?}");
+        assert!(!finding.remedy.contains("layout remove"), "{finding:?}");
+    }
+    assert!(!assessment.settled);
+}
+
+#[test]
 fn reader_is_not_blamed_for_blocks_of_other_nodes() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     let report = health.nodes[0].said.as_mut().unwrap();
