@@ -69,7 +69,10 @@ pub(super) fn are_missing(seen: &Observation, finding: Finding<'_>) -> bool {
     };
     let silent = |shard: &ShardReport| voters(shard).filter(|one| !seen.has_answered(one)).count();
     let led = seen.report.health.shards.iter();
-    let led = led.filter(|shard| shard.leader.is_some());
+    // A new member that is not in the roster was not asked; `members-outdated` reports that.
+    let is_known = |node: &Node| seen.report.health.entry(&node.key).is_some();
+    let was_asked = |node: &Node| is_known(node) || seen.holder(node).is_none_or(|one| !one.stays);
+    let led = led.filter(|shard| shard.leader.is_some() && voters(shard).all(was_asked));
     let least = led.clone().filter(|shard| silent(shard) > 0).count();
     let most = led.clone().filter(|one| !suspects(one).is_empty()).count();
     let is_example = |shard: &ShardReport| {

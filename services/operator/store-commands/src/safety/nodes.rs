@@ -33,14 +33,17 @@ impl<'a> Assessor<'a> {
         self.missing_copies();
     }
 
-    /// Reports a layout that is newer than the roster. The roster keeps a former member for as long
-    /// as the layout assigns blocks to it, so a node that it lacks has joined since.
+    /// Whether a node has joined after the roster's version, so that it could not be asked. The
+    /// roster keeps a former member for as long as the layout assigns blocks to it.
+    pub(super) fn is_unknown_member(&self, node: &NodeReport) -> bool {
+        let mut roster = self.health.roster.iter();
+        roster.any(|roster| roster.entry(&node.key).is_none())
+            && Advice(self.health).stores_blocks(&node.key)
+    }
+
     fn unknown_members(&mut self) {
-        let (Some(roster), Some(layout)) = (&self.health.roster, &self.health.layout) else {
-            return;
-        };
-        let mut holders = layout.placed.holders.iter();
-        if holders.any(|holder| holder.stays && roster.entry(&holder.key).is_none()) {
+        let mut nodes = self.health.nodes.iter();
+        if nodes.any(|node| self.is_unknown_member(node)) {
             self.settled = false;
             self.add_alert(
                 Kind::new("members-outdated"),

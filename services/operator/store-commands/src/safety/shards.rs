@@ -116,8 +116,16 @@ impl<'a> Assessor<'a> {
     /// Reports shards that have a leader, but whose voters are not all reachable and up to date.
     fn voters_behind(&mut self) {
         let shards = &self.health.shards;
-        let behind =
-            |one: &&ShardReport| one.leader.is_some() && one.current.len() < one.voters.len();
+        let has_unknown_voter = |shard: &ShardReport| {
+            let mut voters = shard
+                .voters
+                .iter()
+                .filter_map(|one| self.health.numbered(*one));
+            voters.any(|node| self.is_unknown_member(node))
+        };
+        let behind = |one: &&ShardReport| {
+            one.leader.is_some() && one.current.len() < one.voters.len() && !has_unknown_voter(one)
+        };
         let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
         let Some(first) = behind.first() else { return };
         let missing = self.voter_names(behind.iter().flat_map(|one| missing(one)));

@@ -441,7 +441,7 @@ fn revoked_node_has_to_leave_the_layout() {
 }
 
 #[test]
-fn member_that_the_roster_lacks_is_not_called_revoked() {
+fn member_that_the_roster_lacks_is_not_called_revoked_or_missing() {
     let mut health = cluster(&["lille", "nantes", "brest"]);
     take_offline(&mut health, 3);
     health.roster.as_mut().unwrap().nodes.pop();
@@ -450,6 +450,7 @@ fn member_that_the_roster_lacks_is_not_called_revoked() {
     assert!(subjects.iter().any(|one| *one == "members"), "{subjects:?}");
     for finding in &assessment.findings {
         assert!(!finding.message.contains("revoked"), "{finding:?}");
+        assert!(!finding.message.contains("missing: "), "{finding:?}");
         assert!(!finding.remedy.contains("layout remove"), "{finding:?}");
     }
     assert!(!assessment.settled);
