@@ -32,6 +32,9 @@ use std::ops::ControlFlow;
 use std::rc::{Rc, Weak};
 use tokio::sync::Notify;
 
+/// Committed entries of this size are worth a sync for their commit index.
+const UNRECORDED_COMMIT_BYTES_MAX: usize = 256 << 10;
+
 /// One shard: its cached Raft state, and access to its data on the disk. Shared by the shard's log,
 /// its state machine and its readers, which use the state's [`Rows`].
 pub struct Shard {
@@ -63,6 +66,8 @@ pub struct Shard {
 pub(crate) struct CachedRaftState {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
+    /// The size of the entries whose commit waits to be written with the next entries.
+    unrecorded_commit_bytes: usize,
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
     pub(crate) purged: Option<LogId>,
@@ -104,6 +109,7 @@ impl Shard {
             // sends the index again.
             committed: decode_optional(&log_state.committed, "committed")?
                 .filter(|committed: &LogId| Some(*committed) <= last),
+            unrecorded_commit_bytes: 0,
             applied: read(state, &bookkeeping_key(number, b'a'), "applied")?,
             membership: read(state, &bookkeeping_key(number, b'm'), "membership")?
                 .unwrap_or_default(),
@@ -201,14 +207,25 @@ impl Shard {
     }
 
     /// Saves the last committed entry. It is only a hint for the next start, so it is written
-    /// lazily with the next entries. The first commit of a leader is written at once, because it can
-    /// cover a long backlog, whose rows a snapshot would send again after a crash.
+    /// lazily with the next entries. But after a crash, a snapshot would send the rows beyond the
+    /// hint again. So two commits are written at once: the first of a leader, which can cover a long
+    /// backlog, and the last of a large burst.
     pub(crate) fn save_committed(&self, committed: Option<LogId>) -> Result<(), Error> {
         if let Some(committed) = &committed {
             self.disk.set_committed(self.number, encode(committed)?);
         }
-        let before = std::mem::replace(&mut self.raft_state.borrow_mut().committed, committed);
-        if before.map(|id| id.leader_id) != committed.map(|id| id.leader_id) {
+        let raft_state = &mut *self.raft_state.borrow_mut();
+        let before = std::mem::replace(&mut raft_state.committed, committed);
+        let tail = raft_state.tail.iter();
+        let tail = tail.map(|(entry, bytes)| (Some(entry.log_id()), bytes));
+        let covered = tail.take_while(|(id, _)| *id <= committed);
+        let covered = covered.filter(|(id, _)| *id > before);
+        raft_state.unrecorded_commit_bytes += covered.map(|(_, bytes)| bytes).sum::<usize>();
+        let is_first = before.map(|id| id.leader_id) != committed.map(|id| id.leader_id);
+        let ends_burst = committed == raft_state.last
+            && raft_state.unrecorded_commit_bytes >= UNRECORDED_COMMIT_BYTES_MAX;
+        if is_first || ends_burst {
+            raft_state.unrecorded_commit_bytes = 0;
             self.disk.log_for_writers(self.number, Vec::new(), None, 1);
         }
         Ok(())
@@ -238,6 +255,7 @@ impl Shard {
             raft_state.tail.push_back((entry, encoded.len()));
             records.push(Record::Entry(index, encoded));
         }
+        raft_state.unrecorded_commit_bytes = 0;
         let (last, truncations) = (raft_state.last, raft_state.truncations);
         drop(raft_state);
         let shard = self.clone();

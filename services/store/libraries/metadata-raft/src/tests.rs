@@ -8,6 +8,7 @@
     reason = "tests: a panic is the failure"
 )]
 
+mod commit_hint;
 mod damage;
 mod lagging;
 
@@ -460,29 +461,6 @@ fn committed_index_beyond_the_log_is_ignored_at_the_start() {
             disk.close();
         });
     }
-}
-
-#[test]
-fn first_commit_of_a_leader_survives_a_crash_without_further_entries() {
-    let directory = tempfile::tempdir().unwrap();
-    on_one_thread(async {
-        let disk = open_disk(directory.path());
-        let shard = Rc::new(Shard::open(&disk, 0).unwrap());
-        let entries = (0..5).map(|index| Entry::new_blank(log_id(index)));
-        shard.append(entries, || {}).unwrap();
-        disk.log_and_wait(0, Vec::new()).await.unwrap();
-        shard.save_committed(Some(log_id(4))).unwrap();
-        // The writer takes the due records of the log before these rows, or together with them.
-        disk.write_and_wait(Vec::new()).await.unwrap();
-        disk.abandon();
-        disk.close();
-    });
-    on_one_thread(async {
-        let disk = open_disk(directory.path());
-        let reopened = Shard::open(&disk, 0).unwrap();
-        assert_eq!(reopened.raft_state().committed, Some(log_id(4)));
-        disk.close();
-    });
 }
 
 /// The environment variable that passes the data directory to the child process. Only the test that
