@@ -127,7 +127,7 @@ pub struct Health {
     /// The placement and the state of blocks. `None` if there is only one node, or if no reachable
     /// node knows the placement.
     pub layout: Option<Layout>,
-    /// All members, and other nodes that store blocks.
+    /// All members, and former members that store blocks or vote.
     pub nodes: Vec<NodeReport>,
     /// The shards, ordered by number.
     pub shards: Vec<ShardReport>,

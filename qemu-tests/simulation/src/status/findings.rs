@@ -59,10 +59,7 @@ fn is_true(seen: &Observation, finding: Finding<'_>) -> bool {
         // The operator stages only valid layouts.
         "layout-impossible" => false,
         "layout-unknown" => has_other_layout || is_any_unreachable(),
-        "members-outdated" => {
-            let is_unknown = |node: &&Node| seen.holder(node).is_some() && !seen.is_member(node);
-            has_other_layout && world().nodes().iter().any(is_unknown)
-        }
+        "members-outdated" => voters::have_unknown_member(seen),
 
         "zone-critical" if what.contains("voters of shard") => {
             voters::are_in_one_zone(seen, finding)

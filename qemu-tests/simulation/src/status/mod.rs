@@ -163,6 +163,9 @@ impl Oracle {
         };
         event!("{}", seen.describe());
         findings::check(&seen);
+        if seen.findings().map(|one| one.kind).eq(["members-outdated"]) {
+            return Err(format!("{asked} gives no verdict yet"));
+        }
         if is_clustered {
             promises::check(&seen);
             nodes::check(&seen);

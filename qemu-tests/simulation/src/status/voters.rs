@@ -16,11 +16,17 @@ fn voters(shard: &ShardReport) -> impl Iterator<Item = &'static Node> {
     shard.voters.iter().copied().map(node_numbered)
 }
 
-/// The voters that have not responded. Former members have no name, unless they still store blocks.
+/// Whether a voter has joined after the roster that the asked node has.
+pub(super) fn have_unknown_member(seen: &Observation) -> bool {
+    let health = &seen.report.health;
+    let mut voters = health.shards.iter().flat_map(voters);
+    voters.any(|node| health.entry(&node.key).is_none())
+}
+
+/// The voters that have not responded.
 fn silent_voters<'a>(seen: &Observation, shards: impl Iterator<Item = &'a ShardReport>) -> Names {
-    let is_listed = |node: &Node| seen.report.health.node(&node.key).is_some();
     let voters = shards.flat_map(voters);
-    names_of(voters.filter(|node| is_listed(node) && !seen.has_answered(node)))
+    names_of(voters.filter(|node| !seen.has_answered(node)))
 }
 
 /// Whether the asked node may not know the release of a leader yet, and so cannot ask for its
@@ -69,10 +75,7 @@ pub(super) fn are_missing(seen: &Observation, finding: Finding<'_>) -> bool {
     };
     let silent = |shard: &ShardReport| voters(shard).filter(|one| !seen.has_answered(one)).count();
     let led = seen.report.health.shards.iter();
-    // A new member that is not in the roster was not asked; `members-outdated` reports that.
-    let is_known = |node: &Node| seen.report.health.entry(&node.key).is_some();
-    let was_asked = |node: &Node| is_known(node) || seen.holder(node).is_none_or(|one| !one.stays);
-    let led = led.filter(|shard| shard.leader.is_some() && voters(shard).all(was_asked));
+    let led = led.filter(|shard| shard.leader.is_some());
     let least = led.clone().filter(|shard| silent(shard) > 0).count();
     let most = led.clone().filter(|one| !suspects(one).is_empty()).count();
     let is_example = |shard: &ShardReport| {

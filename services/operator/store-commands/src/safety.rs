@@ -222,6 +222,9 @@ pub(crate) fn assess_with(
     replicas: &[ReplicaProgress],
 ) -> Assessment {
     let health = &safety.health;
+    if shards::has_unknown_voter(health) {
+        return assess_outdated_roster();
+    }
     let mut assessor = Assessor {
         health,
         backlog: &safety.backlog,
@@ -275,6 +278,32 @@ pub(crate) fn assess_with(
         uploads_fail: uploads.fail_now,
         settled: assessor.settled,
         findings: assessor.findings,
+    }
+}
+
+/// A new member was not asked, so any verdict could be false. Gossip ends this within seconds.
+fn assess_outdated_roster() -> Assessment {
+    let unknown = Losses {
+        unknown: true,
+        ..Losses::default()
+    };
+    let finding = Finding {
+        kind: Kind::new("members-outdated"),
+        level: Level::Degraded,
+        subject: "members".into(),
+        message: message!(
+            "members-outdated",
+            "The cluster has a new member that this node does not know yet."
+        ),
+        remedy: message!(
+            "members-outdated-advice",
+            "Run `trousseau status` again in a minute, or on another node."
+        ),
+    };
+    Assessment {
+        data: unknown.clone(),
+        service: unknown,
+        ..Assessment::of(finding)
     }
 }
 

@@ -25,40 +25,10 @@ impl<'a> Assessor<'a> {
                     Some(_) => self.check_offline(node, &name),
                     None => self.check_online(node, &name),
                 },
-                Some(standing) => self.check_removed(node, &name, standing),
-                None => {}
+                standing => self.check_removed(node, &name, standing),
             }
         }
-        self.unknown_members();
         self.missing_copies();
-    }
-
-    /// Whether a node has joined after the roster's version, so that it could not be asked. The
-    /// roster keeps a former member for as long as the layout assigns blocks to it.
-    pub(super) fn is_unknown_member(&self, node: &NodeReport) -> bool {
-        let mut roster = self.health.roster.iter();
-        roster.any(|roster| roster.entry(&node.key).is_none())
-            && Advice(self.health).stores_blocks(&node.key)
-    }
-
-    fn unknown_members(&mut self) {
-        let mut nodes = self.health.nodes.iter();
-        if nodes.any(|node| self.is_unknown_member(node)) {
-            self.settled = false;
-            self.add_alert(
-                Kind::new("members-outdated"),
-                Level::Degraded,
-                "members",
-                message!(
-                    "members-outdated",
-                    "The layout has a new member that this node does not know yet. Its copies are not counted."
-                ),
-                message!(
-                    "members-outdated-advice",
-                    "Run `trousseau status` again in a minute, or on another node."
-                ),
-            );
-        }
     }
 
     /// Reports copies that are waiting for an unreachable node.
@@ -381,7 +351,7 @@ impl<'a> Assessor<'a> {
     }
 
     /// Reports a node that is no longer a member, but still in the layout.
-    fn check_removed(&mut self, node: &NodeReport, name: &str, standing: NodeStatus) {
+    fn check_removed(&mut self, node: &NodeReport, name: &str, standing: Option<NodeStatus>) {
         let partitions = self.health.layout.as_ref().map_or(0, |layout| {
             let mut holders = layout.placed.holders.iter();
             let index = holders.position(|one| one.key == node.key && one.stays);
@@ -391,7 +361,7 @@ impl<'a> Assessor<'a> {
             return;
         }
         let event = match standing {
-            NodeStatus::Left => message!("has-left", "has left"),
+            Some(NodeStatus::Left) => message!("has-left", "has left"),
             _ => message!("was-revoked", "was revoked"),
         };
         let removal = Advice(self.health).removal(&node.key);

@@ -1,7 +1,7 @@
 //! Assesses the voters of the shards.
 
-use super::{Assessor, Kind, Level, Losses, join_names};
-use protocol::health::ShardReport;
+use super::{Assessor, Kind, Level, Losses};
+use protocol::health::{Health, ShardReport};
 use protocol::message;
 use protocol::message::Message;
 use std::collections::BTreeSet;
@@ -116,16 +116,8 @@ impl<'a> Assessor<'a> {
     /// Reports shards that have a leader, but whose voters are not all reachable and up to date.
     fn voters_behind(&mut self) {
         let shards = &self.health.shards;
-        let has_unknown_voter = |shard: &ShardReport| {
-            let mut voters = shard
-                .voters
-                .iter()
-                .filter_map(|one| self.health.numbered(*one));
-            voters.any(|node| self.is_unknown_member(node))
-        };
-        let behind = |one: &&ShardReport| {
-            one.leader.is_some() && one.current.len() < one.voters.len() && !has_unknown_voter(one)
-        };
+        let behind =
+            |one: &&ShardReport| one.leader.is_some() && one.current.len() < one.voters.len();
         let behind: Vec<&ShardReport> = shards.iter().filter(behind).collect();
         let Some(first) = behind.first() else { return };
         let missing = self.voter_names(behind.iter().flat_map(|one| missing(one)));
@@ -187,13 +179,8 @@ impl<'a> Assessor<'a> {
     }
 
     fn voter_names(&self, numbers: impl IntoIterator<Item = u64>) -> String {
-        let name = |number| {
-            let node = self.health.numbered(number);
-            node.map_or(format!("node {number}"), |one| {
-                self.health.name_of(&one.key)
-            })
-        };
-        join_names(numbers.into_iter().map(name))
+        let voters = numbers.into_iter().map(|one| self.health.numbered(one));
+        self.names(voters.flatten().map(|node| &node.key))
     }
 
     fn has_responded(&self, number: u64) -> bool {
@@ -205,6 +192,13 @@ impl<'a> Assessor<'a> {
         let entry = self.health.entry(&self.health.numbered(number)?.key)?;
         Some(&entry.zone)
     }
+}
+
+/// Whether a voter has joined after the roster's version. The report lists all other voters, even
+/// former members.
+pub(super) fn has_unknown_voter(health: &Health) -> bool {
+    let mut voters = health.shards.iter().flat_map(|shard| &shard.voters);
+    voters.any(|number| health.numbered(*number).is_none())
 }
 
 /// Voters that are unreachable or behind.

@@ -441,19 +441,20 @@ fn revoked_node_has_to_leave_the_layout() {
 }
 
 #[test]
-fn member_that_the_roster_lacks_is_not_called_revoked_or_missing() {
-    let mut health = cluster(&["lille", "nantes", "brest"]);
-    take_offline(&mut health, 3);
-    health.roster.as_mut().unwrap().nodes.pop();
-    let assessment = assess(&health);
-    let subjects = Vec::from_iter(assessment.findings.iter().map(|one| &one.subject));
-    assert!(subjects.iter().any(|one| *one == "members"), "{subjects:?}");
-    for finding in &assessment.findings {
-        assert!(!finding.message.contains("revoked"), "{finding:?}");
-        assert!(!finding.message.contains("missing: "), "{finding:?}");
-        assert!(!finding.remedy.contains("layout remove"), "{finding:?}");
+fn voter_that_the_roster_lacks_is_not_called_offline_or_missing() {
+    // Without a second voter, the shards also seem to have no leader.
+    for offline in [&[3][..], &[2, 3]] {
+        let mut health = cluster(&["lille", "nantes", "brest"]);
+        for number in offline {
+            take_offline(&mut health, *number);
+        }
+        health.roster.as_mut().unwrap().nodes.pop();
+        health.nodes.pop();
+        let new_member = "a new member that this node does not know";
+        check(&health, Level::Degraded, new_member, &[new_member]);
+        let assessment = assess(&health);
+        assert!(assessment.data.unknown && assessment.service.unknown && !assessment.settled);
     }
-    assert!(!assessment.settled);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! - [`backlog`] sums the copies that are pending between nodes.
 //! - [`comparison`] decides over several rounds which nodes have all remaining blocks.
 //! - [`placement`] determines which nodes should have each partition.
+//! - [`shards`] determines the leader and the voters of each shard.
 //! - Peers must report within [`PEER_TIMEOUT`]. The last report of a node is kept, and shown while
 //!   the node does not respond.
 //! - If the block tallies keep differing, this node's block-store starts an audit. This refills a
@@ -14,7 +15,6 @@ use crate::block_store;
 use crate::cluster::block_layout;
 use crate::cluster::damage::{self, DamageSearch};
 use crate::cluster::disk_rollback::RollbackDetector;
-use crate::cluster::voter_changes::{StorageNodes, VoterCandidates};
 use crate::garbage::sweep::{self, Sweep};
 use crate::proposer::Proposer;
 use backlog::{Report, Reports, SilentMembers, SlowVoters};
@@ -38,6 +38,7 @@ use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::placement::PARTITIONS;
 use protocol::release;
 use runtime::{Bus, Link};
+use shards::{voters_in, wanted_voters};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -49,6 +50,7 @@ pub(crate) use placement::ReplicaMap;
 mod backlog;
 mod comparison;
 mod placement;
+mod shards;
 #[cfg(test)]
 mod tests;
 
@@ -90,10 +92,27 @@ pub(crate) struct HealthMonitor {
 #[derive(Default)]
 struct Answers {
     reports: Reports,
-    /// The reason for each member, or former member still in the layout, that has not responded.
+    /// The reason for each member that has not responded, and for each former member that still
+    /// stores blocks or votes.
     unreachable: BTreeMap<NodeKey, Message>,
     /// The damage that other nodes have reported.
     damage: Damage,
+}
+
+impl Answers {
+    /// Lists those of these nodes that were not asked.
+    fn add_former_members(&mut self, keys: impl Iterator<Item = NodeKey>) {
+        for key in keys.filter(|key| !self.reports.contains_key(key)) {
+            let reason = self.unreachable.entry(key);
+            reason.or_insert_with(|| message!("former-member", "it is no longer a member"));
+        }
+    }
+
+    fn shards(&self, wanted: u8) -> Vec<ShardReport> {
+        let parts = self.reports.iter();
+        let parts = parts.map(|(key, one)| (raft_id_of(key), one.health.shards.as_slice()));
+        shards::combine(&parts.collect::<Vec<_>>(), wanted)
+    }
 }
 
 impl HealthMonitor {
@@ -286,28 +305,27 @@ impl HealthMonitor {
 
     /// Asks every node once. The result includes only the damage that other nodes report.
     pub(crate) async fn poll(&self) -> Safety {
-        let roster = self.newest_roster();
+        // Read at one instant: a later layout can have members that this roster lacks.
+        let (roster, applied_layout) = (self.newest_roster(), self.applied_layout());
         let own_layout = self.current_layout();
         let mut answers = self.ask_all(roster.as_ref(), own_layout.is_none()).await;
         let placement = match &own_layout {
             Some(layout) => Some(ReplicaMap::of(layout)),
             None => ReplicaMap::reported(roster.as_ref(), &answers.reports)
-                .or_else(|| Some(ReplicaMap::of(&self.applied_layout()?))),
+                .or_else(|| applied_layout.as_ref().map(ReplicaMap::of)),
         };
-        for holder in placement.iter().flat_map(|one| &one.placed.holders) {
-            if !answers.reports.contains_key(&holder.key) {
-                let unreachable = answers.unreachable.entry(holder.key);
-                unreachable
-                    .or_insert_with(|| message!("former-member", "it is no longer a member"));
-            }
-        }
+        let placed = placement.as_ref().map(|one| &one.placed);
+        let shards = answers.shards(wanted_voters(roster.as_ref(), placed));
+        let holders = placed.iter().flat_map(|one| &one.holders);
+        answers.add_former_members(holders.map(|holder| holder.key));
+        answers.add_former_members(voters_in(roster.as_ref(), &shards));
         self.remember(&answers);
         let quorums = placement.as_ref().map(ReplicaMap::quorums);
         let compared = placement.map(|placement| {
             let compared = self.compare(roster.as_ref(), &placement, &answers.reports);
             (placement.placed, compared)
         });
-        let mut health = self.assemble(roster, compared, &answers);
+        let mut health = self.assemble(roster, compared, shards, &answers);
         let slow_voters = &mut self.slow_voters.borrow_mut();
         let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
         if let (Some(layout), Some(own_layout)) = (&mut health.layout, &own_layout) {
@@ -429,6 +447,7 @@ impl HealthMonitor {
         &self,
         roster: Option<Roster>,
         compared: Option<(BlockPlacement, Comparison)>,
+        shards: Vec<ShardReport>,
         Answers {
             reports,
             unreachable,
@@ -454,14 +473,10 @@ impl HealthMonitor {
                 lacking_bytes: lacking_blocks.and_then(|blocks| estimate_bytes(blocks, &received)),
             }
         });
-        let nodes = nodes.collect();
-        let parts = reports.iter();
-        let parts = parts.map(|(key, one)| (raft_id_of(key), one.health.shards.as_slice()));
-        let wanted = wanted_voters(roster.as_ref(), compared.as_ref().map(|(placed, _)| placed));
         Health {
+            nodes: nodes.collect(),
             roster,
-            nodes,
-            shards: shards(&parts.collect::<Vec<_>>(), wanted),
+            shards,
             unreadable: 0,
             trouble: self.rollback.problem(),
             layout: compared.map(|(placed, compared)| Layout {
@@ -522,15 +537,6 @@ fn has_successor(members: &Members, own: u64, full: &BTreeSet<u64>) -> bool {
     })
 }
 
-/// The number of voters that each shard should have, as [`crate::cluster::voter_changes`]
-/// calculates it. Works even on a node without a replica.
-fn wanted_voters(roster: Option<&Roster>, layout: Option<&BlockPlacement>) -> u8 {
-    let storage = layout.map(StorageNodes::from);
-    let wanted = roster.map(|roster| VoterCandidates::of(roster, storage.as_ref()));
-    let count = wanted.map_or(1, |wanted| wanted.count());
-    u8::try_from(count).unwrap_or(u8::MAX)
-}
-
 /// The approximate size of this many blocks, from the average size of the received copies.
 fn estimate_bytes(blocks: u64, received: &[Received]) -> Option<u64> {
     let sum = |of: fn(&Received) -> u64| received.iter().map(of).fold(0, u64::saturating_add);
@@ -585,50 +591,4 @@ fn needs_audit(health: &Health, own: u64) -> bool {
         partitions.any(|(homes, complete)| has(homes) && !has(complete))
     };
     others.any(lacks) || health.layout.as_ref().is_some_and(differs)
-}
-
-/// Combines the shard reports of the reachable nodes. Each is paired with its node's Raft ID.
-fn shards(parts: &[(u64, &[ShardHealth])], wanted: u8) -> Vec<ShardReport> {
-    let numbers = parts.iter().flat_map(|(_, shards)| shards.iter());
-    let numbers: BTreeSet<u16> = numbers.map(|one| one.shard).collect();
-    let report = |shard: u16| {
-        let reports = parts.iter().flat_map(|(node, shards)| {
-            let shard_report = shards.iter().filter(move |one| one.shard == shard);
-            shard_report.map(|one| (*node, one))
-        });
-        let reports: Vec<(u64, &ShardHealth)> = reports.collect();
-        // A leader that has lost its majority may not know it yet.
-        let leads = |one: &ShardHealth| {
-            let current = one.current.as_ref().map_or(0, Vec::len);
-            current > one.voters.len() / 2
-        };
-        let leader = reports.iter().filter(|(_, one)| leads(one));
-        // A term can have several leaders in turn, in the order of their Raft IDs.
-        let leader = leader.max_by_key(|(node, one)| (one.term, *node)).copied();
-        let newest = reports
-            .iter()
-            .max_by_key(|(_, one)| (one.term, one.applied));
-        let voters = leader
-            .or(newest.copied())
-            .map(|(_, one)| one.voters.clone());
-        let voters = voters.unwrap_or_default();
-        // A leader takes a few seconds to notice that a voter is down, or has lost its log.
-        let leader_applied = leader.map_or(0, |(_, one)| one.applied);
-        let has_log = |one: &ShardHealth| one.applied > 0 || leader_applied == 0;
-        let is_working = |raft_id: &u64| {
-            let mut reports = reports.iter();
-            reports.any(|(node, one)| node == raft_id && has_log(one))
-        };
-        let current = leader.and_then(|(_, one)| one.current.as_ref());
-        let current = current.unwrap_or(&voters).iter().copied();
-        let current = current.filter(is_working).collect();
-        ShardReport {
-            shard,
-            leader: leader.map(|(node, _)| node),
-            voters,
-            current,
-            wanted,
-        }
-    };
-    numbers.into_iter().map(report).collect()
 }

@@ -243,3 +243,21 @@ fn one_of_two_voters_loses_its_log_while_the_voters_change() {
         });
     }
 }
+
+#[test]
+fn health_lists_a_revoked_voter_that_stores_no_blocks() {
+    World::run(9, 1, async |world| {
+        world.create_cluster(3).await;
+        // Without a majority, the voters cannot be replaced.
+        world.kill("n2");
+        world.kill("n3");
+        world.edit("n3", |node| node.standing = NodeStatus::Revoked);
+        let Ok(Reply::Overview(health)) = world.call("n1", request::Health).await else {
+            panic!("no report");
+        };
+        let mut holders = health.layout.iter().flat_map(|one| &one.placed.holders);
+        assert!(holders.all(|holder| holder.key != key_of("n3")));
+        let revoked = health.numbered(raft_id_of(&key_of("n3"))).unwrap();
+        assert_eq!(revoked.silent.as_deref(), Some("it is no longer a member"));
+    });
+}

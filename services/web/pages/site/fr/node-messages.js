@@ -281,7 +281,7 @@ export default {
   "loss-unknown": "On ne sait pas encore si une perte de plus ferait perdre des {noun} : voir ci-dessous.",
   "lower-capacity": "{add} Ou donnez moins de blocs à {name} : `trousseau layout assign {name} --capacity SIZE`, `trousseau layout apply`.",
   "many-unreadable-objects": "Ces objets sont illisibles : {objects}, et au moins {more} autres.",
-  "members-outdated": "La répartition compte un nouveau membre que ce nœud ne connaît pas encore. Ses copies ne sont pas comptées.",
+  "members-outdated": "Le cluster compte un nouveau membre que ce nœud ne connaît pas encore.",
   "members-outdated-advice": "Relancez `trousseau status` dans une minute, ou sur un autre nœud.",
   "membership-silent": "le service membership de ce nœud ne répond pas ; consultez `trousseau logs membership`",
   "metadata-behind": "{name} doit encore appliquer {changes} modifications des métadonnées.",

@@ -22,7 +22,7 @@ fn leader_needs_a_majority_and_the_newest_term() {
             .iter()
             .map(|(node, one)| (*node, std::slice::from_ref(one)))
             .collect();
-        let found = shards(&parts, 3);
+        let found = shards::combine(&parts, 3);
         assert_eq!(found.len(), 1);
         assert_eq!(
             (found[0].leader, found[0].current.as_slice()),
