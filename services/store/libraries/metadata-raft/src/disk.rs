@@ -46,7 +46,9 @@ thread_local! {
 }
 
 /// Stops virtual time on this thread while a disk job is pending. For tests: a blocking task waits
-/// for the job, and tokio does not advance virtual time during a blocking task.
+/// for the job, and tokio does not advance virtual time during a blocking task. This includes jobs
+/// that nobody awaits: while the writer thread reports one, it holds the waker of the node's tasks,
+/// which would miss their timers.
 #[cfg(any(test, feature = "testing"))]
 pub fn pause_time_during_disk_jobs() {
     PAUSES_TIME.set(true);
@@ -272,6 +274,10 @@ impl Disk {
             tokio::task::spawn_local(async move {
                 tokio::time::sleep(LAZY_WRITE_DELAY).await;
                 disk.timer_set.set(false);
+                #[cfg(any(test, feature = "testing"))]
+                if let Some(job) = disk.pending.borrow_mut().row_jobs.back_mut() {
+                    job._pause = pause_time();
+                }
                 disk.queue.flush_rows();
             });
         }
