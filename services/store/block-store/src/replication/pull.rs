@@ -160,7 +160,7 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Asks for the key of a block, which shows whether it belongs to a volume.
-    async fn fetch_key(&self, node: &str, block: &BlockRef) -> Option<HashKey> {
+    pub(super) async fn fetch_key(&self, node: &str, block: &BlockRef) -> Option<HashKey> {
         let call = CopyCall::GetPart {
             block: *block,
             offset: 0,

@@ -5,6 +5,7 @@ use super::{Replication, block_ref};
 use crate::disk::Disk;
 use crate::pins::LocalId;
 use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, LIST_MAX};
 use protocol::copies::{CopyAnswer, CopyCall};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +13,21 @@ use std::time::Duration;
 
 /// Timeout for asking another node whether it has the blocks.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(400);
+/// How many blocks are asked for at a time, if each needs a call of its own.
+const CONCURRENT_RETRIES_MAX: usize = 64;
 
 /// Unreadable blocks and their lengths: at most [`LIST_MAX`], which is enough to alert the
 /// operator. The length is not part of the key, because it is unknown for a block whose file is in
 /// quarantine.
 #[derive(Debug, Default)]
 pub(super) struct UnreadableBlocks(BTreeMap<(BlockId, BlockLocation), u32>);
+
+impl UnreadableBlocks {
+    fn to_vec(&self) -> Vec<BlockRef> {
+        let block = |(&(id, place), &length)| BlockRef { id, length, place };
+        self.0.iter().map(block).collect()
+    }
+}
 
 impl<D: Disk> Replication<D> {
     /// Records the result of a fetch.
@@ -105,11 +115,29 @@ impl<D: Disk> Replication<D> {
         let (local, absent): (BTreeSet<_>, _) = ids
             .into_iter()
             .partition(|id| self.has_block(id) == Ok(true));
-        let elsewhere = self.find_on_replicas(absent).await;
-        let UnreadableBlocks(blocks) = &mut *self.unreadable.borrow_mut();
-        blocks.retain(|(id, _), _| !local.contains(id) && !elsewhere.contains(id));
-        let block = |(&(id, place), &length)| BlockRef { id, length, place };
-        blocks.iter().map(block).collect()
+        let (elsewhere, ()) = tokio::join!(self.find_on_replicas(absent), self.retry_records());
+        let mut unreadable = self.unreadable.borrow_mut();
+        (unreadable.0).retain(|(id, _), _| !local.contains(id) && !elsewhere.contains(id));
+        unreadable.to_vec()
+    }
+
+    /// Forgets the blocks that a reachable replica has stored while it was standalone. It finds
+    /// those only by their position, so [`Self::find_on_replicas`] misses them.
+    async fn retry_records(&self) {
+        let mut records = self.unreadable.borrow().to_vec();
+        records.retain(|block| block.place != BlockLocation::File);
+        let retry = async |block: BlockRef| {
+            let nodes = self.group_by_replica([&block.id]).into_keys();
+            let nodes = nodes.filter(|node| self.supports_parts(node));
+            let asked = nodes.map(async |node| {
+                if self.fetch_key(&node, &block).await.is_some() {
+                    self.record_readable(&block);
+                }
+            });
+            join_all(asked).await;
+        };
+        let retries = stream::iter(records).for_each_concurrent(CONCURRENT_RETRIES_MAX, retry);
+        let _ = tokio::time::timeout(QUERY_TIMEOUT, retries).await;
     }
 
     /// Returns the subset of `ids` (at most [`LIST_MAX`]) that another reachable replica has.

@@ -286,3 +286,27 @@ fn block_cleared_as_torn_is_unreadable_while_its_other_copy_is_offline() {
         });
     }
 }
+
+#[test]
+fn record_of_a_standalone_node_is_readable_again_when_that_node_returns() {
+    for is_intact in [true, false] {
+        run(async {
+            let cluster = Cluster::of(2).await;
+            let bytes = test_bytes(1, 9_000);
+            let block = put_small(&cluster.client(0), &bytes).await.unwrap();
+            cluster.set_placement(1, &[&[0]], None).await;
+            cluster.isolate(0);
+            assert!(get(&cluster.client(1), block).await.is_err());
+            let reader = cluster.replication(1);
+            assert_eq!(reader.list_unreadable().await, [block]);
+            if !is_intact {
+                let record = HEAD_PAGES as usize * PAGE_BYTES + HEADER_BYTES;
+                let pack = only_file(cluster.directories[0].path(), "packs");
+                flip_bit(&pack, record as u64 + 5);
+            }
+            cluster.heal();
+            let expected = Vec::from_iter((!is_intact).then_some(block));
+            assert_eq!(reader.list_unreadable().await, expected);
+        });
+    }
+}
