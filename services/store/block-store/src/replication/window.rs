@@ -107,6 +107,9 @@ struct Round {
     start: Instant,
     /// The minimum ignores delays that affect only some parts, such as a disk's seek.
     time_min: Duration,
+    /// The same for the parts that were sent behind at least half a window. Only they show whether
+    /// the link can carry it: the first parts of a burst find the queue empty.
+    loaded_time_min: Option<Duration>,
     /// Whether a part had to wait. A window that is not full does not grow.
     was_full: bool,
 }
@@ -116,6 +119,7 @@ impl Round {
         Self {
             start: Instant::now(),
             time_min: Duration::MAX,
+            loaded_time_min: None,
             was_full: false,
         }
     }
@@ -126,6 +130,8 @@ pub(super) struct Slot<'a> {
     window: &'a Window,
     /// The size of the part.
     pub(super) bytes: u32,
+    /// See [`Round::loaded_time_min`].
+    is_loaded: bool,
 }
 
 impl Window {
@@ -160,11 +166,13 @@ impl Window {
             let bytes = (self.bytes.get() / PARTS_PER_WINDOW).clamp(PART_BYTES_MIN, part_bytes_max);
             // Whole pages, which the receiver writes and hashes faster.
             let bytes = (bytes - bytes % PART_BYTES_MIN).min(remaining);
-            if self.in_flight.get() + bytes <= self.bytes.get() {
-                self.in_flight.set(self.in_flight.get() + bytes);
+            let in_flight = self.in_flight.get();
+            if in_flight + bytes <= self.bytes.get() {
+                self.in_flight.set(in_flight + bytes);
                 return Slot {
                     window: self,
                     bytes,
+                    is_loaded: in_flight >= self.bytes.get() / 2,
                 };
             }
             self.round.set(Round {
@@ -185,7 +193,7 @@ impl Window {
 
     /// Records the response to a part. A round ends when the first part sent during that round is
     /// acknowledged.
-    fn add_sample(&self, sent: Instant, base: &BaseDelay) {
+    fn add_sample(&self, sent: Instant, is_loaded: bool, base: &BaseDelay) {
         let time = sent.elapsed();
         let base = base.add(time);
         if sent < self.ignore_until.get() {
@@ -193,6 +201,9 @@ impl Window {
         }
         let mut round = self.round.get();
         round.time_min = round.time_min.min(time);
+        if is_loaded {
+            round.loaded_time_min = Some(round.loaded_time_min.map_or(time, |min| min.min(time)));
+        }
         if sent >= round.start {
             self.resize(round, base);
             round = Round::begin();
@@ -202,20 +213,22 @@ impl Window {
 
     fn resize(&self, round: Round, base: Duration) {
         let (bytes, target) = (self.bytes.get(), self.policy.target_delay);
-        let is_congested = round.time_min.saturating_sub(base) > target / 4;
+        let time = round.loaded_time_min.unwrap_or(round.time_min);
+        let is_congested = time.saturating_sub(base) > target / 4;
         self.is_congested.set(is_congested);
         self.is_starting
             .set(self.is_starting.get() && !is_congested);
         let wanted = match self.is_starting.get() {
             true => 2 * bytes,
             false => {
-                let ratio = (base + target).div_duration_f64(round.time_min).min(2.0);
+                let ratio = (base + target).div_duration_f64(time).min(2.0);
                 // Apply half of the correction, because its effect shows only in the round after
                 // the next.
                 (bytes + (f64::from(bytes) * ratio) as u32 + INCREASE_BYTES) / 2
             }
         };
-        let bytes_max = if round.was_full { BYTES_MAX } else { bytes };
+        let may_grow = round.was_full && round.loaded_time_min.is_some();
+        let bytes_max = if may_grow { BYTES_MAX } else { bytes };
         self.bytes
             .set(wanted.clamp(self.policy.bytes_min, bytes_max));
     }
@@ -230,7 +243,7 @@ impl Slot<'_> {
     ) -> Result<T, E> {
         let sent = Instant::now();
         let answer = call.await?;
-        self.window.add_sample(sent, base);
+        self.window.add_sample(sent, self.is_loaded, base);
         Ok(answer)
     }
 }
@@ -247,10 +260,17 @@ impl Drop for Slot<'_> {
 mod tests {
     use super::*;
     use futures_util::stream::{StreamExt, repeat};
+    use std::ops::Range;
 
-    /// Sends through one window for `seconds`. Returns the link utilisation, and the longest
-    /// queueing delay after the first ten seconds.
-    async fn simulate(policy: Policy, rate: u32, path_ms: u64, seconds: u64) -> (f64, Duration) {
+    /// Sends blocks through one window until the end of `seconds`. Returns the link utilisation, and
+    /// the longest queueing delay within `seconds`.
+    async fn simulate(
+        policy: Policy,
+        rate: u32,
+        path_ms: u64,
+        block_bytes: u32,
+        seconds: Range<u64>,
+    ) -> (f64, Duration) {
         let (window, base) = (Window::new(policy), BaseDelay::default());
         let (start, path) = (Instant::now(), Duration::from_millis(path_ms));
         base.add(path);
@@ -259,20 +279,22 @@ mod tests {
         let transmit = async |bytes: u32| {
             let time = Duration::from_secs(1) * bytes / rate;
             free.set(free.get().max(Instant::now()) + time);
-            if start.elapsed() > Duration::from_secs(10) {
+            if start.elapsed() >= Duration::from_secs(seconds.start) {
                 queue_max.set(queue_max.get().max(free.get() - Instant::now()));
             }
             tokio::time::sleep_until(free.get() + path).await;
             sent.set(sent.get() + time.as_secs_f64());
             Ok::<(), ()>(())
         };
-        let parts = repeat(()).then(|()| window.reserve(u32::MAX)).map(|slot| {
-            let call = transmit(slot.bytes);
-            slot.measure(&base, call)
-        });
-        let sending = parts.buffer_unordered(PARTS_MAX).count();
-        let _ = tokio::time::timeout(Duration::from_secs(seconds), sending).await;
-        (sent.get() / seconds as f64, queue_max.get())
+        let parts = repeat(())
+            .then(|()| window.reserve(block_bytes))
+            .map(|slot| {
+                let call = transmit(slot.bytes);
+                slot.measure(&base, call)
+            });
+        let sending = parts.buffer_unordered(usize::MAX).count();
+        let _ = tokio::time::timeout(Duration::from_secs(seconds.end), sending).await;
+        (sent.get() / seconds.end as f64, queue_max.get())
     }
 
     #[tokio::test(start_paused = true)]
@@ -284,12 +306,25 @@ mod tests {
                 (1_250_000, 40, 900),
                 (12_500_000, 100, 60),
             ] {
-                let (used, queue) = simulate(policy, rate, path_ms, seconds).await;
+                let (used, queue) = simulate(policy, rate, path_ms, u32::MAX, 10..seconds).await;
                 let found = format!("{rate} B/s, {path_ms} ms: {used}, {queue:?}");
                 // After a pause, the whole window enters the queue at once.
                 let burst = policy.target_delay + Duration::from_millis(path_ms + 30);
                 let queue_max = burst.max(Duration::from_millis(queue_ms_max));
                 assert!(used > 0.9 && queue < queue_max, "{found}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_burst_does_not_enlarge_the_window_on_a_slow_link() {
+        for block_bytes in [17_000, 40_000, u32::MAX] {
+            for path_ms in [10, 60] {
+                let simulated = simulate(Policy::CLIENTS, 1_250_000, path_ms, block_bytes, 0..5);
+                let (used, queue) = simulated.await;
+                let found = format!("{block_bytes} B, {path_ms} ms: {used}, {queue:?}");
+                // The initial window takes 210 ms.
+                assert!(used > 0.95 && queue.as_millis() <= 210, "{found}");
             }
         }
     }
@@ -302,7 +337,7 @@ mod tests {
         for _ in 0..30 {
             let sent = Instant::now();
             tokio::time::sleep(Duration::from_millis(220)).await;
-            window.add_sample(sent, &base);
+            window.add_sample(sent, false, &base);
         }
         assert_eq!(window.bytes.get(), Policy::REPAIRS.bytes_min);
     }
