@@ -46,7 +46,8 @@ pub(super) fn have_no_leader(seen: &Observation, finding: Finding<'_>) -> bool {
             let usable = voters.iter().filter(|one| {
                 lately.is_connected(leader, one) && !lately.had_no_room_for(*shard, one)
             });
-            seen.is_unreachable(leader) || usable.count() <= voters.len() / 2
+            let was_resigning = lately.node_ever(leader, |one| one.replicas[*shard].is_resigning);
+            seen.is_unreachable(leader) || was_resigning || usable.count() <= voters.len() / 2
         })
     };
     let shards = seen.report.health.shards.iter();

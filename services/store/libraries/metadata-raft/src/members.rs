@@ -111,15 +111,14 @@ impl Group {
             .await
     }
 
-    /// Waits until a majority of `voters` has answered a new heartbeat. A joint configuration cannot
-    /// be withdrawn, and a member counts as reachable for a few seconds after it has failed. If the
-    /// new majority needed a member that has just lost its log, the shard would stop until that
-    /// member is readmitted.
-    async fn confirm_majority_of(&self, voters: &BTreeSet<u64>) -> Result<(), Error> {
+    /// Waits until a majority of `voters` has answered a new heartbeat. A member counts as reachable
+    /// for a few seconds after it has failed, and neither a joint configuration nor a transfer of the
+    /// leadership can be withdrawn. If one of them needed such a member, the shard would stop.
+    pub async fn confirm_majority_of(&self, voters: &BTreeSet<u64>) -> Result<(), Error> {
         let began = Types::now();
         self.raft.trigger().heartbeat().await.map_err(raft_error)?;
         let is_decided = |metrics: &RaftMetrics<Types>| {
-            // If this node no longer leads, the membership change reports that.
+            // If this node no longer leads, the next step reports that.
             let Some(times) = &metrics.heartbeat else {
                 return true;
             };
@@ -130,9 +129,9 @@ impl Group {
             voters.iter().filter(has_answered).count() > voters.len() / 2
         };
         let wait = self.raft.wait(Some(UNREACHABLE_TIMEOUT));
-        match wait.metrics(is_decided, "the new voters answer").await {
+        match wait.metrics(is_decided, "the voters answer").await {
             Ok(_) => Ok(()),
-            Err(_) => Err(raft_error("a majority of the new voters is unreachable")),
+            Err(_) => Err(raft_error("too few of the chosen voters respond")),
         }
     }
 

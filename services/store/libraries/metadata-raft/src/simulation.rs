@@ -60,6 +60,8 @@ pub struct Replica {
     pub term: u64,
     /// Whether it is the leader of that term.
     pub leads: bool,
+    /// Whether it has begun to hand over that leadership, so that it serves nothing.
+    pub is_resigning: bool,
     /// The index of its last durable entry.
     pub stored: u64,
     /// The index of its last applied entry.
@@ -99,6 +101,8 @@ pub fn replica(node: u64, shard: usize) -> Option<Replica> {
     Some(Replica {
         term: metrics.current_term,
         leads: metrics.state.is_leader(),
+        is_resigning: metrics.state.is_leader()
+            && group.transfer_term.get() >= metrics.current_term,
         stored: group.shard.stored.get().map_or(0, |stored| stored.index),
         applied: metrics.last_applied.map_or(0, |applied| applied.index),
         voters: voters.collect(),

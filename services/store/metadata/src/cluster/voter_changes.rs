@@ -373,6 +373,7 @@ impl Executor {
                     .transfer
                     .is_none_or(|last| last.elapsed() >= TRANSFER_INTERVAL);
                 if due {
+                    group.confirm_majority_of(&[*raft_id].into()).await?;
                     state.transfer = Some(Instant::now());
                     let _pause = match shard {
                         0 => self.service.registry_lease.pause_changes().await,

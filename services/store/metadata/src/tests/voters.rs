@@ -261,3 +261,32 @@ fn health_lists_a_revoked_voter_that_stores_no_blocks() {
         assert_eq!(revoked.silent.as_deref(), Some("it is no longer a member"));
     });
 }
+
+#[test]
+fn full_leader_does_not_hand_over_to_a_voter_that_has_just_failed() {
+    for index in 0..2 {
+        World::run(10, 1, async |world| {
+            world.create_cluster(3).await;
+            let bucket = world.bucket("n1", "home").await;
+            sleep(Duration::from_secs(40)).await;
+            let (leader, mut followers) = world.voters(0).unwrap();
+            followers.retain(|voter| *voter != leader);
+            world.kill(&followers.remove(index));
+            let read_steadily = async {
+                loop {
+                    let began = Instant::now();
+                    let read = world.call(&leader, get(bucket, "k")).await;
+                    assert_eq!(read, Err(MetadataError::NoSuchKey));
+                    let time = began.elapsed();
+                    assert!(time < Duration::from_millis(300), "{time:?}");
+                    sleep(Duration::from_millis(100)).await;
+                }
+            };
+            tokio::select! {
+                () = set_free(&world, &leader, CRITICAL) => {}
+                () = read_steadily => {}
+            }
+            assert!(group(&world, &followers[0], 0).is_leader());
+        });
+    }
+}
