@@ -362,6 +362,22 @@ fn full_sweep_removes_exactly_the_unreferenced_blocks() {
 }
 
 #[test]
+fn clock_jump_does_not_change_the_grace_period_of_unreferenced_blocks() {
+    let directory = tempfile::tempdir().unwrap();
+    let test_node = TestNode::start(directory.path());
+    let mut client = test_node.connect();
+    test_node.blocks.commit(1);
+    assert_eq!(run_sweep(&mut client, 60_000), (1, 0));
+    test_node.set_clock_error(18 * 3_600_000);
+    test_node.blocks.commit(2);
+    assert_eq!(run_sweep(&mut client, 60_000), (2, 0));
+    test_node.set_clock_error(0);
+    test_node.advance_clock(60_000);
+    assert_eq!(run_sweep(&mut client, 60_000), (2, 2));
+    test_node.stop();
+}
+
+#[test]
 fn sweep_keeps_the_blocks_of_every_version() {
     let directory = tempfile::tempdir().unwrap();
     let test_node = TestNode::start(directory.path());

@@ -33,6 +33,8 @@ pub struct TestNode {
     pub blocks: Arc<FakeBlocks>,
     /// Added to the service's clock.
     pub ahead_ms: Arc<AtomicU64>,
+    /// Added to its wall clock only.
+    clock_error_ms: Arc<AtomicU64>,
 }
 
 fn receive<C: Conversation, T: serde::de::DeserializeOwned>(channel: &Channel) -> Option<T> {
@@ -90,13 +92,17 @@ impl TestNode {
             .unwrap();
         drop((given_door, given_bus));
         let ahead_ms = Arc::new(AtomicU64::new(0));
+        let clock_error_ms = Arc::new(AtomicU64::new(0));
         let service = {
             let (directory, ahead_ms) = (directory.to_owned(), ahead_ms.clone());
+            let error_ms = clock_error_ms.clone();
             std::thread::spawn(move || {
                 let clock: Clock = Rc::new(move || {
                     let since_boot_ms = ahead_ms.load(Ordering::SeqCst);
                     ClockReading {
-                        unix_ms: 1_800_000_000_000 + since_boot_ms,
+                        unix_ms: 1_800_000_000_000
+                            + since_boot_ms
+                            + error_ms.load(Ordering::SeqCst),
                         since_boot_ms,
                     }
                 });
@@ -124,6 +130,7 @@ impl TestNode {
             service: Some(service),
             blocks,
             ahead_ms,
+            clock_error_ms,
         }
     }
 
@@ -155,6 +162,11 @@ impl TestNode {
             next: 0,
             buffer: ReceiveBuffer::new(),
         }
+    }
+
+    /// Makes the wall clock wrong by `ms`, or corrects it with 0. No time passes.
+    pub fn set_clock_error(&self, ms: u64) {
+        self.clock_error_ms.store(ms, Ordering::SeqCst);
     }
 
     pub fn advance_clock(&self, ms: u64) {

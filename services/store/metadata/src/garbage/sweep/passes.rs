@@ -28,7 +28,8 @@ const ORPHANS_MAX: usize = 100_000;
 
 /// What the passes remember.
 pub(super) struct PassState {
-    /// When each orphan was first found, in milliseconds since 1970.
+    /// When each orphan was first found, in milliseconds since boot: a jump of the clock must
+    /// neither shorten nor extend its grace period.
     orphans: RefCell<BTreeMap<BlockRef, u64>>,
     progress: Cell<Progress>,
     file: StateFile,
@@ -150,11 +151,11 @@ impl Sweep {
             }
         }
         // An orphan that no pass has removed within a day has disappeared in another way.
-        let now_ms = self.proposer.now_ms();
+        let now_ms = self.proposer.clock().since_boot_ms();
         self.passes
             .orphans
             .borrow_mut()
-            .retain(|_, since_ms| now_ms.abs_diff(*since_ms) < DAY_MS);
+            .retain(|_, since_ms| now_ms < *since_ms + DAY_MS);
         Ok(pass)
     }
 
@@ -229,7 +230,7 @@ impl Sweep {
         candidates: Vec<BlockRef>,
     ) -> Result<(), MetadataError> {
         pass.seen += page.len() as u64;
-        let now_ms = self.proposer.now_ms();
+        let now_ms = self.proposer.clock().since_boot_ms();
         let with_age = |block| {
             (
                 block,
@@ -245,10 +246,12 @@ impl Sweep {
             if orphans.len() < ORPHANS_MAX {
                 orphans.insert(block, since_ms);
             }
-            if since_ms + pass.grace_ms <= now_ms {
+            let left_ms = pass.grace_ms.saturating_sub(now_ms - since_ms);
+            if left_ms == 0 {
                 due.push(block);
             } else {
-                pass.until_ms = pass.until_ms.max(since_ms + pass.grace_ms);
+                let until_ms = self.proposer.now_ms().saturating_add(left_ms);
+                pass.until_ms = pass.until_ms.max(until_ms);
                 waiting.push(block);
             }
         }
