@@ -340,6 +340,11 @@ impl Group {
         self.shard.release_batch();
     }
 
+    /// Whether a transfer of the leadership has begun in `term`, or later.
+    pub(super) fn has_begun_transfer(&self, term: u64) -> bool {
+        self.transfer_term.get() >= term
+    }
+
     /// Whether this node leads under a valid lease, and has applied every committed entry. openraft
     /// checks the same, but on its own task, which costs more than a small read.
     fn can_read_now(&self) -> bool {
@@ -350,7 +355,7 @@ impl Group {
             |entry: LogId| (entry.leader_id.term, entry.leader_id.node_id) == (term, self.node);
         let confirmed = metrics.last_quorum_acked;
         metrics.state.is_leader()
-            && term > self.transfer_term.get()
+            && !self.has_begun_transfer(term)
             && confirmed.is_some_and(|confirmed| confirmed.elapsed() < LEASE_USED)
             // All entries of earlier leaders precede this one.
             && raft_state.applied.is_some_and(is_own)

@@ -55,7 +55,7 @@ impl Group {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let confirmed = metrics.last_quorum_acked;
-        self.transfer_term.get() >= metrics.current_term
+        self.has_begun_transfer(metrics.current_term)
             && confirmed.is_some_and(|at| at.elapsed() >= TRANSFER_TIMEOUT)
     }
 

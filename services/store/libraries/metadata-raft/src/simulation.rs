@@ -101,8 +101,7 @@ pub fn replica(node: u64, shard: usize) -> Option<Replica> {
     Some(Replica {
         term: metrics.current_term,
         leads: metrics.state.is_leader(),
-        is_resigning: metrics.state.is_leader()
-            && group.transfer_term.get() >= metrics.current_term,
+        is_resigning: metrics.state.is_leader() && group.has_begun_transfer(metrics.current_term),
         stored: group.shard.stored.get().map_or(0, |stored| stored.index),
         applied: metrics.last_applied.map_or(0, |applied| applied.index),
         voters: voters.collect(),

@@ -198,7 +198,7 @@ impl HealthMonitor {
     }
 
     fn placement_if(&self, is_wanted: bool) -> Option<ReplicaMap> {
-        let layout = is_wanted.then(|| self.current_layout())??;
+        let layout = (is_wanted && self.is_registry_current()).then(|| self.applied_layout())??;
         Some(ReplicaMap::of(&layout))
     }
 
@@ -265,18 +265,15 @@ impl HealthMonitor {
         layout.ok()?.filter(|_| !is_replaying)
     }
 
-    /// The applied layout, unless the leader or gossip has shown that the registry has changed since.
-    fn current_layout(&self) -> Option<metadata_state::Layout> {
-        let applied = metadata_state::roster(self.proposer.registry().rows()).ok()??;
-        let received = self
-            .proposer
-            .roster()
-            .borrow()
-            .as_ref()
-            .map(|one| one.version);
-        self.applied_layout()
-            .filter(|_| received <= Some(applied.version))
-            .filter(|_| !self.proposer.registry().lacks_committed_entries())
+    /// False if the leader or gossip has shown a change that this node has not applied.
+    fn is_registry_current(&self) -> bool {
+        let registry = self.proposer.registry();
+        let Ok(Some(applied)) = metadata_state::roster(registry.rows()) else {
+            return false;
+        };
+        let received = self.proposer.roster().borrow();
+        let has_newer = (received.as_ref()).is_some_and(|one| one.version > applied.version);
+        !has_newer && !registry.lacks_committed_entries()
     }
 
     /// See [`protocol::metadata::Operation::Safety`].
@@ -307,9 +304,9 @@ impl HealthMonitor {
     pub(crate) async fn poll(&self) -> Safety {
         // Read at one instant: a later layout can have members that this roster lacks.
         let (roster, applied_layout) = (self.newest_roster(), self.applied_layout());
-        let own_layout = self.current_layout();
+        let own_layout = (applied_layout.as_ref()).filter(|_| self.is_registry_current());
         let mut answers = self.ask_all(roster.as_ref(), own_layout.is_none()).await;
-        let placement = match &own_layout {
+        let placement = match own_layout {
             Some(layout) => Some(ReplicaMap::of(layout)),
             None => ReplicaMap::reported(roster.as_ref(), &answers.reports)
                 .or_else(|| applied_layout.as_ref().map(ReplicaMap::of)),
@@ -328,7 +325,7 @@ impl HealthMonitor {
         let mut health = self.assemble(roster, compared, shards, &answers);
         let slow_voters = &mut self.slow_voters.borrow_mut();
         let mut backlog = backlog::combine(&health, &answers.reports, slow_voters, Instant::now());
-        if let (Some(layout), Some(own_layout)) = (&mut health.layout, &own_layout) {
+        if let (Some(layout), Some(own_layout)) = (&mut health.layout, own_layout) {
             layout.impossible = block_layout::validation_error(own_layout);
         }
         backlog.quorums = quorums.unwrap_or_default();
