@@ -5,7 +5,6 @@ use super::{Replication, block_ref};
 use crate::disk::Disk;
 use crate::pins::LocalId;
 use futures_util::future::join_all;
-use futures_util::stream::{self, StreamExt};
 use protocol::block::{BlockError, BlockId, BlockLocation, BlockRef, LIST_MAX};
 use protocol::copies::{CopyAnswer, CopyCall};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,18 +13,33 @@ use std::time::Duration;
 /// Timeout for asking another node whether it has the blocks.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(400);
 /// How many blocks are asked for at a time, if each needs a call of its own.
-const CONCURRENT_RETRIES_MAX: usize = 64;
+const RETRY_BATCH: usize = 64;
 
 /// Unreadable blocks and their lengths: at most [`LIST_MAX`], which is enough to alert the
-/// operator. The length is not part of the key, because it is unknown for a block whose file is in
-/// quarantine.
+/// operator.
 #[derive(Debug, Default)]
-pub(super) struct UnreadableBlocks(BTreeMap<(BlockId, BlockLocation), u32>);
+pub(super) struct UnreadableBlocks {
+    /// The length is not part of the key, because it is unknown for a block whose file is in
+    /// quarantine.
+    lengths: BTreeMap<(BlockId, BlockLocation), u32>,
+    last_retried: Option<BlockId>,
+}
 
 impl UnreadableBlocks {
     fn to_vec(&self) -> Vec<BlockRef> {
         let block = |(&(id, place), &length)| BlockRef { id, length, place };
-        self.0.iter().map(block).collect()
+        self.lengths.iter().map(block).collect()
+    }
+
+    /// The next batch of blocks that a standalone node has stored in packs, in rotation.
+    fn next_records(&mut self) -> Vec<BlockRef> {
+        let mut records = self.to_vec();
+        records.retain(|block| block.place != BlockLocation::File);
+        let retried = records.partition_point(|block| Some(block.id) <= self.last_retried);
+        records.rotate_left(retried);
+        records.truncate(RETRY_BATCH);
+        self.last_retried = records.last().map(|block| block.id);
+        records
     }
 }
 
@@ -55,14 +69,14 @@ impl<D: Disk> Replication<D> {
     }
 
     pub(crate) fn record_unreadable(&self, block: &BlockRef) {
-        let UnreadableBlocks(blocks) = &mut *self.unreadable.borrow_mut();
+        let blocks = &mut self.unreadable.borrow_mut().lengths;
         if blocks.len() < LIST_MAX {
             blocks.insert((block.id, block.place), block.length);
         }
     }
 
     pub(crate) fn record_readable(&self, block: &BlockRef) {
-        let UnreadableBlocks(blocks) = &mut *self.unreadable.borrow_mut();
+        let blocks = &mut self.unreadable.borrow_mut().lengths;
         blocks.remove(&(block.id, block.place));
     }
 
@@ -111,33 +125,43 @@ impl<D: Disk> Replication<D> {
                 self.record_unreadable(&block_ref(id, 1));
             }
         }
-        let ids: BTreeSet<BlockId> = self.unreadable.borrow().0.keys().map(|key| key.0).collect();
+        let ids: BTreeSet<BlockId> = (self.unreadable.borrow().lengths.keys())
+            .map(|key| key.0)
+            .collect();
         let (local, absent): (BTreeSet<_>, _) = ids
             .into_iter()
             .partition(|id| self.has_block(id) == Ok(true));
         let (elsewhere, ()) = tokio::join!(self.find_on_replicas(absent), self.retry_records());
         let mut unreadable = self.unreadable.borrow_mut();
-        (unreadable.0).retain(|(id, _), _| !local.contains(id) && !elsewhere.contains(id));
+        (unreadable.lengths).retain(|(id, _), _| !local.contains(id) && !elsewhere.contains(id));
         unreadable.to_vec()
     }
 
     /// Forgets the blocks that a reachable replica has stored while it was standalone. It finds
-    /// those only by their position, so [`Self::find_on_replicas`] misses them.
+    /// those only by their position, so [`Self::find_on_replicas`] misses them. Each block costs a call, so
+    /// this ends after a batch without a success.
     async fn retry_records(&self) {
-        let mut records = self.unreadable.borrow().to_vec();
-        records.retain(|block| block.place != BlockLocation::File);
-        let retry = async |block: BlockRef| {
-            let nodes = self.group_by_replica([&block.id]).into_keys();
-            let nodes = nodes.filter(|node| self.supports_parts(node));
-            let asked = nodes.map(async |node| {
-                if self.fetch_key(&node, &block).await.is_some() {
-                    self.record_readable(&block);
+        let retries = async {
+            loop {
+                let records = self.unreadable.borrow_mut().next_records();
+                let results = join_all(records.iter().map(|block| self.retry_record(block))).await;
+                if !results.contains(&true) {
+                    break;
                 }
-            });
-            join_all(asked).await;
+            }
         };
-        let retries = stream::iter(records).for_each_concurrent(CONCURRENT_RETRIES_MAX, retry);
         let _ = tokio::time::timeout(QUERY_TIMEOUT, retries).await;
+    }
+
+    /// Returns whether a replica has the block.
+    async fn retry_record(&self, block: &BlockRef) -> bool {
+        let nodes = self.group_by_replica([&block.id]).into_keys();
+        let nodes = nodes.filter(|node| self.supports_parts(node));
+        let asked = nodes.map(async |node| {
+            let key = self.fetch_key(&node, block).await;
+            key.inspect(|_| self.record_readable(block)).is_some()
+        });
+        join_all(asked).await.contains(&true)
     }
 
     /// Returns the subset of `ids` (at most [`LIST_MAX`]) that another reachable replica has.

@@ -310,3 +310,34 @@ fn record_of_a_standalone_node_is_readable_again_when_that_node_returns() {
         });
     }
 }
+
+#[test]
+fn lost_records_are_retried_in_rotation_at_a_bounded_cost() {
+    run(async {
+        let cluster = Cluster::of(2).await;
+        let (writer, reader) = (cluster.client(0), cluster.replication(1));
+        let mut intact = Vec::new();
+        for number in 0..3 {
+            intact.push(
+                put_small(&writer, &test_bytes(number, 9_000))
+                    .await
+                    .unwrap(),
+            );
+        }
+        cluster.set_placement(1, &[&[0]], None).await;
+        for number in 0..=u8::MAX {
+            let id = BlockId([number; 32]);
+            reader.record_unreadable(&BlockRef { id, ..intact[0] });
+        }
+        let before = cluster.network.gets.get();
+        assert_eq!(reader.list_unreadable().await.len(), 256);
+        assert_eq!(cluster.network.gets.get() - before, 64);
+        for block in &intact {
+            reader.record_unreadable(block);
+        }
+        for _ in 0..4 {
+            reader.list_unreadable().await;
+        }
+        assert_eq!(reader.list_unreadable().await.len(), 256);
+    });
+}
