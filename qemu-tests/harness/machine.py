@@ -51,6 +51,8 @@ kernel uses the ACPI timer and the i8254."""
 WITHOUT_FAST_STRINGS = "-erms,-fsrm"
 """With these features, the guest copies and clears memory with instructions that QEMU emulates byte
 by byte."""
+HUGE_PAGES = {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
+"""Makes QEMU's heap use huge pages. Its lookups of translated code are random accesses to a large table."""
 
 DISKS = {
     # QEMU merges requests up to the host's limit of buffers, which the write log then exceeds.
@@ -212,7 +214,8 @@ class Machine(Store):
             "-qmp", f"unix:{self.directory / 'qmp'},server=on,wait=off",
             "-gdb", f"unix:{self.directory / 'debugger'},server=on,wait=off",
             *self.devices,
-        ], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=(self.directory / "qemu").open("w"))
+        ], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=(self.directory / "qemu").open("w"),
+            env=os.environ | HUGE_PAGES)
         self.switched_on = time.monotonic()
         if self not in Machine.running:
             Machine.running.append(self)
