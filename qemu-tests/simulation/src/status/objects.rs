@@ -23,6 +23,8 @@ struct Disk {
     zone: String,
     /// `None` if the node has lost power during the command, and with it perhaps its files.
     blocks: Option<BTreeSet<BlockId>>,
+    /// Those of `blocks` that the simulator has not damaged.
+    intact: BTreeSet<BlockId>,
 }
 
 impl Promise {
@@ -42,8 +44,8 @@ impl Promise {
 
     /// Whether the simulator has destroyed the only copy, so that no further loss can cost it.
     fn is_destroyed(&self, block: &BlockId) -> bool {
-        let mut disks = self.disks.iter().flat_map(|disk| &disk.blocks);
-        world().knowledge.may_be_lost(*block) && !disks.any(|all| all.contains(block))
+        let mut disks = self.disks.iter();
+        world().knowledge.may_be_lost(*block) && !disks.any(|disk| disk.intact.contains(block))
     }
 
     /// `blocks` has the length and the object of each block.
@@ -71,24 +73,22 @@ impl Disk {
         let powered_since = node.powered_since();
         let is_changed =
             (seen.during).node_ever(node, |state| state.powered_since != powered_since);
+        let intact = (!is_changed).then(|| world().knowledge.intact_blocks(node));
         Self {
             zone: node.zone(),
-            blocks: (!is_changed).then(|| believable_blocks(seen, node)),
+            blocks: (intact.as_ref()).map(|intact| intact | &unnoticed_damage(seen, node)),
+            intact: intact.unwrap_or_default(),
         }
     }
 }
 
-/// The intact copies, and the damaged ones unless the node has noticed all of them. Only a reader
-/// or the scrub notices damage (`docs/internals/damaged-disks.md`).
-fn believable_blocks(seen: &Observation, node: &Node) -> BTreeSet<BlockId> {
-    let knowledge = &world().knowledge;
-    let (intact, damaged) = (
-        knowledge.intact_blocks(node),
-        knowledge.damaged_blocks(node),
-    );
+/// The damaged copies, unless the node has noticed all of them. Only a reader or the scrub notices
+/// damage (`docs/internals/damaged-disks.md`).
+fn unnoticed_damage(seen: &Observation, node: &Node) -> BTreeSet<BlockId> {
+    let damaged = world().knowledge.damaged_blocks(node);
     match (seen.usage(node)).is_some_and(|usage| usage.damaged >= damaged.len() as u64) {
-        true => intact,
-        false => &intact | &damaged,
+        true => BTreeSet::new(),
+        false => damaged,
     }
 }
 
