@@ -128,6 +128,22 @@ def test_object_damaged_on_all_nodes_is_reported(cluster):
     wait_for_cluster(cluster[1], lambda found: not damaged_objects(found) and found["safe"])
 
 
+def test_removed_only_copies_are_reported_without_a_reader():
+    with Cluster.of(2, copies=1) as cluster:
+        first, second = cluster
+        lost = {}
+        for number in range(20):  # They are in the shards of both nodes.
+            bucket, before = f"bucket-{number}", set(second.blocks())
+            second.put("key", bytes_of(100_000, number), bucket=bucket)
+            for block in set(second.blocks()) - before - set(first.blocks()):
+                lost[f"{bucket}/key"] = second.blocks()[block]
+        assert lost and second.stop() == 0
+        for path in lost.values():
+            path.unlink()
+        cluster.restart(1)
+        wait_for_cluster(first, lambda found: damaged_objects(found) == sorted(lost))
+
+
 def test_replaced_disk_is_filled_after_a_confirmation(cluster):
     home = cluster[1]
     blocks = cluster.wait_until_replicas_match()

@@ -13,6 +13,7 @@ use protocol::metadata::{HEALTH_TIMEOUT_MS, KEY_BYTES_MAX, MetadataError};
 use protocol::peers::{PeersAnswer, PeersCall};
 use protocol::release;
 use runtime::Link;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -44,6 +45,8 @@ pub(crate) struct DamageSearch {
     found: watch::Sender<Damage>,
     requested: Notify,
     check_requested: Notify,
+    /// The last argument of [`Self::check_if_changed`].
+    generations: RefCell<Vec<u64>>,
 }
 
 impl DamageSearch {
@@ -55,6 +58,7 @@ impl DamageSearch {
             found: watch::Sender::default(),
             requested: Notify::new(),
             check_requested: Notify::new(),
+            generations: RefCell::default(),
         }
     }
 
@@ -95,6 +99,14 @@ impl DamageSearch {
     /// Starts a check for missing blocks, because a recovery has excluded nodes.
     pub(crate) fn check_after_recovery(&self) {
         self.check_requested.notify_one();
+    }
+
+    /// Starts a check for missing blocks if any store has restarted or lost blocks, according to
+    /// their [generations](protocol::backlog::StoreBacklog::generation).
+    pub(crate) fn check_if_changed(&self, generations: Vec<u64>) {
+        if self.generations.replace(generations) != *self.generations.borrow() {
+            self.check_requested.notify_one();
+        }
     }
 
     /// Runs until the service ends.
@@ -236,8 +248,8 @@ impl DamageSearch {
 
     /// Checks for missing blocks. A standalone node verifies that every referenced block is on its
     /// disk, because its scrub reads only the blocks that exist. In a cluster, the comparison with
-    /// other nodes finds missing blocks, except those that existed only on nodes that a recovery
-    /// has excluded.
+    /// other nodes finds missing blocks, except those without another copy: in a layout with one
+    /// copy, or after a recovery has excluded nodes.
     async fn run_checks(&self) {
         sleep(FIRST_CHECK_DELAY).await;
         let mut is_due = false;

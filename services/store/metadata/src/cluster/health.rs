@@ -423,6 +423,13 @@ impl HealthMonitor {
                 generation: report.map_or(0, Report::generation),
             }
         });
+        let holder_states = Vec::from_iter(holder_states);
+        // No comparison finds the loss of an only copy.
+        if placement.has_single_copies() && holder_states.iter().all(|one| !one.tallies.is_empty())
+        {
+            let generations = holder_states.iter().map(|one| one.generation);
+            self.damage.check_if_changed(generations.collect());
+        }
         let (mut history, now) = (self.history.borrow_mut(), Instant::now());
         if reports.values().any(|report| report.health.older_disk) {
             history.forget();
@@ -432,12 +439,7 @@ impl HealthMonitor {
         let has_hidden_writer = self.silent_members.borrow_mut().update(reports);
         let unreported = has_hidden_writer || reports.values().any(Report::has_unreported_backlog);
         history.record_members(now, responding.collect(), unreported);
-        history.compare(
-            now,
-            placed,
-            placement.current_replicas(),
-            &holder_states.collect::<Vec<_>>(),
-        )
+        history.compare(now, placed, placement.current_replicas(), &holder_states)
     }
 
     fn assemble(

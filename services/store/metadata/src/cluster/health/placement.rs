@@ -61,6 +61,12 @@ impl ReplicaMap {
         Some(&self.moving.as_ref()?.current)
     }
 
+    /// Whether some partition has only one replica, without the targets of a move.
+    pub(super) fn has_single_copies(&self) -> bool {
+        let current = self.current_replicas().unwrap_or(&self.placed.partitions);
+        current.iter().any(|nodes| nodes.len() == 1)
+    }
+
     /// The distinct replica sets. A block write needs a majority of its set.
     pub(super) fn quorums(&self) -> Vec<Vec<NodeKey>> {
         let sets = match &self.moving {
