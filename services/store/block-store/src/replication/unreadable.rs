@@ -138,8 +138,8 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Forgets the blocks that a reachable replica has stored while it was standalone. It finds
-    /// those only by their position, so [`Self::find_on_replicas`] misses them. Each block costs a call, so
-    /// this ends after a batch without a success.
+    /// those only by their position, so [`Self::find_on_replicas`] misses them. Each block costs a
+    /// call, so this ends after a batch without a success.
     async fn retry_records(&self) {
         let retries = async {
             loop {
