@@ -52,7 +52,8 @@ WITHOUT_FAST_STRINGS = "-erms,-fsrm"
 """With these features, the guest copies and clears memory with instructions that QEMU emulates byte
 by byte."""
 HUGE_PAGES = {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
-"""Makes QEMU's heap use huge pages. Its lookups of translated code are random accesses to a large table."""
+"""Makes QEMU's heap use huge pages. Its lookups of translated code are random accesses to a large
+table."""
 
 DISKS = {
     # QEMU merges requests up to the host's limit of buffers, which the write log then exceeds.
