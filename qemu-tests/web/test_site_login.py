@@ -1,6 +1,7 @@
 """The login in front of applications (`--require-login`) and static sites (`site login`)."""
 
 import re
+import time
 import urllib.error
 import urllib.request
 from urllib.parse import urlsplit
@@ -239,6 +240,7 @@ def test_new_group_of_the_same_name_has_no_access(cluster):
         home.run_json("user", "group", *step)
     assert home.run_json("bucket", "info", "scores")["site_login"]["groups"] == []
     wait_for_closed_logins(home, [("login-without-group", {"site": "scores"})])
+    time.sleep(0.1)  # A deployed site reuses its settings for this long.
     with pytest.raises(NotApproved):
         eve.open(cluster.url("scores"))
     home.run_json(*command)
