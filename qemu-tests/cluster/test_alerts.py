@@ -170,4 +170,4 @@ def test_unknown_host_and_invalid_certificate_are_logged(outside):
             expected = re.compile(f"webhook {hook}: .*{reason}")
             wait_until(lambda: expected.search(home.log()), 60, f"the log says: {reason}")
         assert impostor.request_count == 0
-        assert [item["name"] for item in home.run_json("caps") if item["alarm"]] == []
+        assert not home.alarms()

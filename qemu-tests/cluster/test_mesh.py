@@ -33,8 +33,7 @@ def test_mesh_address_rejects_connections_without_a_key(user):
             assert len(response) < 20, "at most a TLS alert"
         home.put("k", b"it serves on")
         assert home.get("k") == b"it serves on"
-        alarms = [row for row in home.run_json("caps") if row["alarm"]]
-        assert not alarms
+        assert not home.alarms()
         missing = [what for what in home.run_json("status")["limits_missing"] if "kernel TLS" in what]
         in_kernel = "with TLS in the kernel" in home.log()
         assert in_kernel or len(missing) == 1, "the node reports whether the kernel or the relay encrypts"

@@ -90,7 +90,7 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
             output = home.trousseau("status").stdout
             assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
             assert "lille" in home.cluster_status()["losses"]["service"]
-            assert not [row for row in home.run_json("caps") if row["alarm"]]
+            assert not home.alarms()
 
         # After a restart without options, a node still knows the router's address.
         assert brest.stop() == 0

@@ -109,16 +109,12 @@ def responder_pid(cluster, index):
     return last_response(cluster[index])[0]
 
 
-def alarms(home):
-    return [row for row in home.run_json("caps") if row["alarm"]]
-
-
 def test_one_service_answers_clients_on_every_node(cluster):
     index = wait_for_host(cluster)
     for home in cluster:
         assert wait_until(lambda: home.services()["greeter"]["runs_on"], 30, "the schedule is read") == [f"n{index}"]
         # This includes the processes of these services, and their streams to other nodes.
-        wait_until(lambda: alarms(home) == [], RESPONSE_TIMEOUT, "no process holds an unexplained descriptor")
+        home.wait_until_no_alarm(RESPONSE_TIMEOUT)
 
 
 def test_manifests_show_who_can_reach_the_service(cluster):

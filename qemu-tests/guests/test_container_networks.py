@@ -178,7 +178,7 @@ def test_udp_and_hundreds_of_connections_go_out(node):
             destinations = [(SERVERS, 25), (named, 26)] * 100
             connections = [stack.enter_context(socket.create_connection(one, 30)) for one in destinations]
         assert {one.recv(9) for one in connections} == {b"ready"}
-        assert not any(item["alarm"] for item in node.run_json("caps"))
+        assert not node.alarms()
 
 
 def test_own_public_address_leads_only_to_its_site_and_its_listener(node):

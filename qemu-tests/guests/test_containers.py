@@ -81,7 +81,7 @@ def test_entry_point_runs_as_root_in_its_own_user_namespace(node, box):
     assert shell(node, "box", limit).stdout == f"{64 << 20}\n"
     node.kill("box")
     assert get(box, "roots") == "fresh\nfresh\n", "the root file system is discarded, and the volume is not"
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
 
 
 def test_container_root_has_no_privileges_on_the_host(node, box):

@@ -82,7 +82,7 @@ def test_function_coexists_with_pages_and_exits_when_idle(home, probe, tmp_path)
     assert "trigger: web" in seen and "for: 127.0.0.1" in seen and "event" not in seen and "1.2.3.4" not in seen
     assert len(call(home, "site", "large")) == 64 * MIB
     call(home, "site", "log", b"red \x1b[31m")
-    assert processes(home) and not [item["unexplained"] for item in home.run_json("caps") if item["alarm"]]
+    assert processes(home) and not home.alarms()
     wait_for_line(home, "site", "site: red \ufffd[31m")
     wait_until(lambda: len(processes(home)) == 1, 30, "only the empty sandbox for the next start is left")
     home.run_json("bucket", "website", "site", "--none")

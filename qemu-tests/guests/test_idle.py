@@ -54,7 +54,7 @@ def test_idle_server_has_no_process_and_any_client_starts_it(node, tmp_path):
         assert client() == before + "x"
     wait_until_idle(node)
     status = node.run_json("status")
-    assert status["ready"] and state(node)["restarts"] == 0 and not any(item["alarm"] for item in node.run_json("caps"))
+    assert status["ready"] and state(node)["restarts"] == 0 and not node.alarms()
     node.run_json("uninstall", "caller")
 
 

@@ -84,7 +84,7 @@ def test_published_ports_and_ranges_reach_only_their_service(node, install):
     assert "0.0.0.0:15000-15999:5000-5999/udp" in install(node, "ports", {"one": one, "two": two})
     assert [page(f"{ADDRESS}:{port}") for port in (81, 82, 6999)] == ["one", "two", "two"]
     assert [ask(ADDRESS, port) for port in (4000, 15000, 15999)] == ["one:5000", "two:5000", "two:5999"]
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
 
     def run(service, *command):
         assert node.trousseau("app", "exec", "ports", "--service", service, "--", *command).returncode == 0

@@ -63,7 +63,7 @@ def test_package_reaches_only_the_endpoints_until_withdrawn(node, tmp_path):
     for other in (f"s3.{DOMAIN}", f"wiki.{DOMAIN}"):
         assert "UNRECOGNIZED_NAME" in get(address, f"{other}/{other}/")
         assert get(address, f"{HOST}/{other}/") == "403"
-    assert [row["unexplained"] for row in node.run_json("caps") if row["alarm"]] == []
+    assert not node.alarms()
     node.run_json("app", "withdraw", "wiki", "--login")
     assert "gaierror" in get(address, discovery)
 

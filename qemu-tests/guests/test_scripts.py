@@ -112,7 +112,7 @@ def test_script_gets_bodies_and_its_bucket_and_survives_an_error(node, file, sou
         status, _, response = call(node, name, query, body)
         assert (status, response == data) == (201, True)
     assert node.get("copy", bucket=name) == data and run(node, name, variable) == "héllo"
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
     wait_for_line(node, name, "/tmp/function.")
 
 

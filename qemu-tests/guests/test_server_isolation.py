@@ -61,7 +61,7 @@ def test_image_sees_real_addresses_and_never_loopback(node, tmp_path):
     file = image(tmp_path / "app.tar", "wget -O /srv/seen http://peer:8080/; exec httpd -f -p 80 -h /srv")
     install(node, "app", file, "--port", 80, "--use", "peer", "--listen", "127.0.0.1:8002")
     assert get("127.0.0.1:8002", "seen") == "240.0.0.3"
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
 
 
 def test_protected_mode_of_redis_admits_only_this_host(node):

@@ -67,7 +67,7 @@ def test_each_listener_forwards_to_its_port(node):
             client.connect((REMOTE, 53))
             client.send(b"x" * size)
             assert client.recv(65536) == b"x" * size + repr(client.getsockname()).encode()
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
 
 
 @pytest.mark.parametrize("count", [600, long(9_500)])
@@ -155,7 +155,7 @@ def test_changes_affect_only_the_guest_concerned(node, tmp_path):
             assert before.items() <= processes().items(), command
     for freed in (port, int(address.rpartition(":")[2])):
         socket.create_server(("127.0.0.1", freed)).close()
-    assert not any(item["alarm"] for item in node.run_json("caps"))
+    assert not node.alarms()
 
 
 def test_server_outlives_the_orchestrator_and_a_damaged_record(node):

@@ -36,7 +36,7 @@ def test_program_speaks_first_and_gets_all_bytes(node, version):
         for start in range(0, MIB, 50_000):
             connection.sendall(chunk := data[start : start + 50_000])
             assert reader.read(len(chunk)) == chunk
-        assert not any(item["alarm"] for item in node.run_json("caps"))
+        assert not node.alarms()
 
 
 def test_client_without_sni_gets_the_servers_certificate(node):

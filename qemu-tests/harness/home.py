@@ -420,6 +420,14 @@ class Home(Store):
         """The pid of a service (or of init, bus, orchestrator, …) on the host."""
         return wait_until(lambda: self.services()[name]["pid"], START_TIMEOUT, f"{name} runs")
 
+    def alarms(self):
+        """Name → unexplained descriptors, for each process for which `caps` raises an alarm."""
+        return {row["name"]: row["unexplained"] for row in self.run_json("caps") if row["alarm"]}
+
+    def wait_until_no_alarm(self, within=30):
+        """For the time after a change of the policy, while processes close their descriptors."""
+        wait_until(lambda: not self.alarms(), within, lambda: f"`caps` raises no alarm: {self.alarms()}")
+
     def restarts(self):
         """Name → number of restarts."""
         return {name: service["restarts"] for name, service in self.services().items()}

@@ -38,7 +38,7 @@ def test_scrape_starts_it_and_status_does_not_need_it(home):
     assert status == 200 and state(home) == "ready"
     for metric in "connections", "disk_free_bytes", "drive_problems", "shard_leader", "leased_reads_total":
         assert f"\ntrousseau_{metric}{{" in text
-    assert not [row for row in home.run_json("caps") if row["alarm"]]
+    assert not home.alarms()
     pid = home.pid("_monitor")
     os.kill(pid, signal.SIGSTOP)
     assert home.run_json("status")["disk"]["free_bytes"] and home.pid("_monitor") == pid

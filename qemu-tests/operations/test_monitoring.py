@@ -131,7 +131,7 @@ def test_download_raises_no_caps_alarm(home):
     home.put("large", bytes_of(30 * MIB))
     with home.s3.get_object(Bucket="home", Key="large")["Body"]:
         assert any("files/" in item["what"] for item in home.run_json("fds", "s3-frontend"))
-        assert [item["unexplained"] for item in home.run_json("caps") if item["alarm"]] == []
+        assert not home.alarms()
 
 
 def test_audit_log_and_history_survive_a_node_crash(home):

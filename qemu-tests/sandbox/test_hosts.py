@@ -53,7 +53,7 @@ def test_blocks_are_stored_without_io_uring():
         assert_objects_survive_a_crash(home)
         assert "io_uring is unavailable (Operation not permitted); using threads" in home.log()
         assert any(one.startswith("io_uring") for one in home.run_json("status")["limits_missing"])
-        assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
+        assert not home.alarms()
 
 
 def test_services_have_their_own_users_among_65536():

@@ -61,7 +61,7 @@ def test_hung_disks_service_blocks_only_its_own_commands():
             with pytest.raises(subprocess.TimeoutExpired):
                 waiting.wait(2)
             assert home.run_json("status")["ready"]
-            assert not [row for row in home.run_json("caps") if row["alarm"]]
+            assert not home.alarms()
             home.run_json("config", "set", "s3.other_regions=moon")
             home.run_json("restart", "disks")
             waiting.wait(30)

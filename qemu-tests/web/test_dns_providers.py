@@ -59,7 +59,7 @@ def home(outside, authority, provider):
         home.arguments += [*outside.options, *authority.options, "--config", config, "--domain", HOME]
         home.arguments += ["--https", f"127.0.0.1:{free_port()}", "--public-address", V4]
         yield home
-        assert SECRET not in home.log() and not [one["name"] for one in home.run_json("caps") if one["alarm"]]
+        assert SECRET not in home.log() and not home.alarms()
 
 
 def has_records(provider, *expected):

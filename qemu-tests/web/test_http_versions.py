@@ -97,7 +97,7 @@ def node(tmp_path_factory):
         install(home, "app", python(), directory / "app.tar", *command)
         wait_until(lambda: home.visit(APP)[0] == 200, 30, home.log)
         yield home
-        assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
+        assert not home.alarms()
         assert "denied" not in home.log()
 
 

@@ -74,8 +74,7 @@ def home():
     with HttpsHome.start() as home:
         with home.without_restarts():
             yield home
-        alarms = [one["name"] for one in home.run_json("caps") if one["alarm"]]
-        assert not alarms
+        assert not home.alarms()
 
 
 @pytest.fixture(scope="module")

@@ -59,7 +59,7 @@ def test_node_stays_reachable_after_the_router_restarts(internet, protocols):
         assert router_of(home) == opened
         assert "AccessDenied" in internet.fetch("-k", f"https://{public}/")
         assert f"location: https://{public}/\n" in internet.fetch("-i", f"http://{public}/").lower()
-        assert not [one["name"] for one in home.run_json("caps") if one["alarm"]]
+        assert not home.alarms()
         time.sleep(8)  # PCP detects a restart from the router's uptime.
         assert home.run_json("reach")["findings"] == []
         router.stop()

@@ -45,7 +45,7 @@ def test_idle_exit_keeps_used_signatures_and_the_audit_log(home):
     ana = new_user(home, "ana")
     signed = sign(home, ana, "bucket", "create", "once")
     assert "done" in send(home, *signed) and state(home) == "ready"
-    assert not [row for row in home.run_json("caps") if row["alarm"]]
+    assert not home.alarms()
     wait_until(lambda: state(home) == "idle", 3 * IDLE_S, "the service exits")
     assert send(home, *signed)["denied"] == "this signature was used already"
 

@@ -61,7 +61,7 @@ def cluster(tmp_path_factory):
         command = ["--port", 8000, "--site", "app", "--", "python3", "/app.py"]
         app_install(cluster[0], "app", python(), directory / "app.tar", *login, *command)
         yield cluster
-        assert not [one["name"] for one in cluster[0].run_json("caps") if one["alarm"]]
+        assert not cluster[0].alarms()
 
 
 @pytest.fixture(scope="module")
