@@ -66,6 +66,7 @@ def test_package_reaches_only_the_endpoints_until_withdrawn(node, tmp_path):
     assert not node.alarms()
     node.run_json("app", "withdraw", "wiki", "--login")
     assert "gaierror" in get(address, discovery)
+    node.wait_until_no_alarm()
 
 
 def test_caps_show_the_rights_that_each_container_has(node, tmp_path):

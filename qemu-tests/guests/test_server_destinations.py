@@ -99,3 +99,4 @@ def test_wildcard_host_allows_one_port_outside_the_lan(node):
         socket.create_connection((address, 25), 30).close()
     node.run_json("withdraw", "mail", "--connect", "*:25")
     assert greeting(node, "mail", f"mx.{DOMAIN}", 25) == ""
+    node.wait_until_no_alarm()

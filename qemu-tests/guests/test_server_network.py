@@ -99,6 +99,7 @@ def test_server_connects_only_to_its_named_destinations(node, tmp_path):
         assert f"{REMOTE}:587" in node.run_json("caps", "--can", "sender", "outside:host")["path"][0]
         node.run_json("withdraw", "sender", "--connect", f"{REMOTE}:587")
         assert send(587) == ""
+        node.wait_until_no_alarm()
         for listener in (named, other):
             socket.create_connection(listener.getsockname()).sendall(b"\n")
 

@@ -63,6 +63,12 @@ def test_other_host_names_and_plaintext_clients_are_refused(node):
     assert not node.run_json("caps", "--can", "mail", "certificates")["can"]
 
 
+def test_withdrawn_listener_loses_its_connection_to_https(node):
+    connect(node.imaps, "mail.web.localhost", ssl.create_default_context(cadata=node.root)).close()
+    node.run_json("app", "withdraw", "mail", "--listen")
+    node.wait_until_no_alarm()
+
+
 def test_tls_listener_needs_https_on_the_node(home, tmp_path):
     listen = f"127.0.0.1:{free_port()}/tls"
     assert "--https" in install(home, "mail", image(tmp_path / "mail.tar", ""), "--listen", listen, fails=True)

@@ -270,6 +270,7 @@ def test_postgresql_keeps_its_rows_when_it_is_killed(app):
     assert "run `trousseau app withdraw app --use db` first" in app.trousseau("uninstall", "db").stderr
     app.run_json("withdraw", "app", "--use", "db")
     assert "could not translate host name" in sql("select 1")
+    app.wait_until_no_alarm()
 
 
 def test_server_reaches_its_bucket_and_no_other(app):
@@ -303,6 +304,7 @@ def test_internet_access_excludes_the_lan_and_this_host(app):
         assert visit(f"near.{DOMAIN}").startswith("failed") and visit(address).startswith("failed"), address
     app.run_json("withdraw", "app", "--internet")
     assert "not known" in visit(f"far.{DOMAIN}")
+    app.wait_until_no_alarm()
 
 
 DELETE_LOOPBACK = """(lambda s, struct: s.send(struct.pack("IHHII4xi8x", 32, 17, 5, 0, 0, 1))

@@ -216,13 +216,15 @@ impl Broker {
         Ok(local.any(|one| !one.revents().is_empty()))
     }
 
-    /// Applies a changed guest list. A removed guest keeps its connections until it exits.
+    /// Applies a changed guest list, and cuts the connections that it no longer allows. A removed
+    /// guest keeps its connections until it exits.
     fn update(&mut self, mut given: Given, built_in: BuiltIn<'_>) -> Result<(), Error> {
         let settings: Settings = serde_json::from_str(&given.setting(ENCODED_SETTINGS)?)?;
         let guests = crate::guests_of(&mut given);
         if self.guests.as_ref() != Some(&guests) {
             self.policy = crate::policy_of(&guests, built_in)?;
             self.guests = Some(guests);
+            self.connections.cut_withdrawn(&self.policy);
         }
         self.sockets.outside = settings.destinations;
         let unavailable = given.settings_named(UNAVAILABLE_PREFIX);
@@ -479,20 +481,21 @@ impl Broker {
             return self.waiting.push(waiting_call);
         }
         let (client, id) = (waiting_call.client.as_str(), waiting_call.id);
-        let (theirs, served) = match self.connections.create(client, &waiting_call.service) {
+        let (service, conversation) = (&waiting_call.service, &waiting_call.conversation);
+        // The policy may have changed while the call waited.
+        if self.policy.has_withdrawn(client, service, conversation) {
+            return self.refuse(client, id, BusError::Denied);
+        }
+        let (theirs, served) = match self.connections.create(client, service, conversation) {
             Ok(ends) => ends,
             Err(errno) => return self.refuse(client, id, system_error(errno)),
         };
         let accept = Accept {
             client: client.into(),
-            conversation: waiting_call.conversation.clone(),
+            conversation: conversation.clone(),
             origin: Origin::Here,
         };
-        if self
-            .doors
-            .deliver(&waiting_call.service, &accept, &served)
-            .is_err()
-        {
+        if self.doors.deliver(service, &accept, &served).is_err() {
             return self.waiting.push(waiting_call);
         }
         // One end for each of the two services.

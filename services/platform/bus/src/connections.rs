@@ -4,6 +4,7 @@
 
 use crate::datagrams::Forwarder;
 use crate::mesh::TestedLinks;
+use manifests::Policy;
 use protocol::Channel;
 use protocol::channel::ReceiveBuffer;
 use protocol::cluster::NodeKey;
@@ -24,6 +25,8 @@ struct Connection {
     client: Option<String>,
     /// `None` if the server is outside the node or on another node.
     server: Option<String>,
+    /// `None` unless both services are on this node.
+    conversation: Option<String>,
     /// Duplicates of the *server's* end. When the client closes the connection, the server sees a
     /// hang-up, and so does the bus (POLLHUP). An outbound connection has only one local end. The
     /// service calls shutdown(2) before closing it, which the bus also sees. A relayed connection
@@ -64,12 +67,14 @@ impl Connections {
         &mut self,
         client: &str,
         server: &str,
+        conversation: &str,
     ) -> Result<(Channel, Channel), Errno> {
         let (client_end, server_end) = Channel::pair()?;
         let duplicates = rustix::io::fcntl_dupfd_cloexec(&server_end, 0)?;
         self.all.push(Connection {
             client: Some(client.into()),
             server: Some(server.into()),
+            conversation: Some(conversation.into()),
             duplicates: vec![duplicates],
             peer: None,
         });
@@ -81,6 +86,7 @@ impl Connections {
         self.all.push(Connection {
             client: Some(client.into()),
             server: None,
+            conversation: None,
             duplicates: vec![rustix::io::fcntl_dupfd_cloexec(socket, 0)?],
             peer: None,
         });
@@ -118,6 +124,7 @@ impl Connections {
         self.all.push(Connection {
             client: client.map(Into::into),
             server: server.map(Into::into),
+            conversation: None,
             duplicates: duplicates.collect::<Result<_, _>>()?,
             peer: Some(peer),
         });
@@ -174,6 +181,14 @@ impl Connections {
             + self.cut_if(|one| {
                 one.client.as_deref() == Some(service) || one.server.as_deref() == Some(service)
             })
+    }
+
+    /// Cuts the local connections that `policy` [has withdrawn](Policy::has_withdrawn).
+    pub(crate) fn cut_withdrawn(&mut self, policy: &Policy) -> u32 {
+        self.cut_if(|one| match (&one.client, &one.server, &one.conversation) {
+            (Some(client), Some(server), Some(name)) => policy.has_withdrawn(client, server, name),
+            _ => false,
+        })
     }
 
     /// Cuts all connections to and from other nodes for which `matches` is true.
@@ -253,8 +268,8 @@ mod tests {
     #[test]
     fn cut_connection_hangs_up_at_both_ends() {
         let mut connections = Connections::default();
-        let (client, server) = connections.create("front", "store").unwrap();
-        let (other, _other_server) = connections.create("front", "meta").unwrap();
+        let (client, server) = connections.create("front", "store", "blocks").unwrap();
+        let (other, _other_server) = connections.create("front", "meta", "objects").unwrap();
         let mut buffer = ReceiveBuffer::new();
         client.send(b"hello", &[], SendFlags::empty()).unwrap();
         assert_eq!(
@@ -285,5 +300,21 @@ mod tests {
         drop(other);
         connections.remove_closed();
         assert_eq!(connections.open_count("front"), 0);
+    }
+
+    #[test]
+    fn only_a_withdrawn_conversation_is_cut() {
+        let policy = manifests::testing::policy(&[]).unwrap();
+        for (client, server, conversation, cut) in [
+            ("s3-frontend", "metadata", "objects", 0),
+            ("s3-frontend", "metadata", "cluster", 1),
+            ("removed", "metadata", "objects", 0),
+            ("s3-frontend", "removed", "objects", 0),
+        ] {
+            let mut connections = Connections::default();
+            let _ends = connections.create(client, server, conversation).unwrap();
+            let name = format!("{client} {server} {conversation}");
+            assert_eq!(connections.cut_withdrawn(&policy), cut, "{name}");
+        }
     }
 }

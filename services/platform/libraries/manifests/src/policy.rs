@@ -396,6 +396,12 @@ impl Policy {
         })
     }
 
+    /// Whether both services still exist, but may no longer have this conversation.
+    pub fn has_withdrawn(&self, client: &str, service: &str, conversation: &str) -> bool {
+        self.get(client).and(self.get(service)).is_some()
+            && !self.allows(client, service, conversation)
+    }
+
     /// Whether the bus may connect `client` to `service` on another node of the cluster: both
     /// manifests must declare it. The bus of each node checks its own manifests.
     pub fn allows_across(&self, client: &str, service: &str, conversation: &str) -> bool {
