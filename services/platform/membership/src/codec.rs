@@ -6,7 +6,7 @@
 
 use crate::identity::NodeId;
 use bytes::{Buf, BufMut};
-use foca::{Codec, Header, Incarnation, Member, PostcardCodec, State};
+use foca::{Codec, Header, Incarnation, Member, Message, PostcardCodec, State};
 use protocol::cluster::NodeKey;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,6 +37,23 @@ pub(crate) struct Trust {
     pub(crate) sender: Option<NodeKey>,
     /// The sender's identity from the message header.
     head: Option<(NodeId, Incarnation)>,
+}
+
+/// A ping with one update, for the member that the update is about. foca's own messages have the
+/// same layout: the header, the number of updates, and the updates.
+pub(crate) fn ping_with(own: &NodeId, update: &Member<NodeId>) -> postcard::Result<Vec<u8>> {
+    let header = Header {
+        src: own.clone(),
+        // foca does not reveal its own, and a receiver ignores an outdated one.
+        src_incarnation: 0,
+        dst: update.id().clone(),
+        message: Message::Ping(0),
+    };
+    let mut message = Vec::new();
+    PostcardCodec.encode_header(&header, &mut message)?;
+    message.put_u16(1);
+    PostcardCodec.encode_member(update, &mut message)?;
+    Ok(message)
 }
 
 /// A codec for foca that rejects messages from non-members, and ignores updates about them.

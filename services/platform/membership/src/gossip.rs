@@ -6,11 +6,11 @@
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 
-use crate::codec::MembersOnly;
+use crate::codec::{self, MembersOnly};
 use crate::datagram_cipher::MESSAGE_BYTES_MAX;
 use crate::identity::NodeId;
 use crate::timers::Timers;
-use foca::{AccumulatingRuntime, Config, Foca, Member, State, Timer};
+use foca::{AccumulatingRuntime, Config, Foca, Member, Runtime, State, Timer};
 use protocol::cluster::{NodeKey, Roster, address_of};
 use protocol::release;
 use rand::{SeedableRng, rngs::StdRng};
@@ -150,7 +150,6 @@ impl Gossip {
             self.now + interval,
             (interval * 2).min(ANNOUNCE_INTERVAL_MAX),
         ));
-        self.expire_suspects();
         let active: BTreeSet<NodeKey> = self.foca.iter_members().map(|one| one.id().key).collect();
         for (key, address) in &self.others {
             if let Some(address) = address.filter(|_| !active.contains(key)) {
@@ -160,6 +159,18 @@ impl Gossip {
             }
         }
         self.set_timers();
+    }
+
+    /// Tells each suspect of the suspicion, so that it can refute it. foca stops repeating an update
+    /// after a few seconds, so a member whose line was down for that long would never hear of it.
+    fn remind_suspects(&mut self) {
+        for (id, incarnation, _) in &self.suspects {
+            let suspicion = Member::new(id.clone(), *incarnation, State::Suspect);
+            // It fails only if an identity cannot be encoded, which cannot happen here.
+            if let Ok(ping) = codec::ping_with(self.foca.identity(), &suspicion) {
+                self.runtime.send_to(id.clone(), &ping);
+            }
+        }
     }
 
     /// Declares a member dead if it stays suspect for too long. Normally the member whose probe has
@@ -201,9 +212,14 @@ impl Gossip {
         self.now = now;
         self.announce();
         while let Some(timer) = self.timers.take_due(now) {
+            let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
             // An error means that a probe cycle came too late. foca starts the next one
             // automatically.
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
+            if is_probe {
+                self.expire_suspects();
+                self.remind_suspects();
+            }
             self.set_timers();
         }
         while self.runtime.to_notify().is_some() {}

@@ -24,6 +24,8 @@ struct Simulation {
     now: Instant,
     /// The percentage of lost messages.
     loss_percent: u32,
+    /// The pairs of nodes between which all messages are lost.
+    cut: Vec<[NodeKey; 2]>,
     random: StdRng,
     /// All messages that were ever sent.
     sent: DefaultHasher,
@@ -52,6 +54,7 @@ impl Simulation {
             starts: 0,
             now: Instant::now(),
             loss_percent: 0,
+            cut: Vec::new(),
             random: StdRng::seed_from_u64(seed),
             sent: DefaultHasher::new(),
         };
@@ -89,7 +92,9 @@ impl Simulation {
                 (to, &message).hash(&mut self.sent);
                 let number = usize::from(to.0[0]) - 1;
                 let (gossip, alive) = &mut self.nodes[number];
-                let lost = self.random.random_range(0..100) < self.loss_percent;
+                let lost = self.random.random_range(0..100) < self.loss_percent
+                    || self.cut.contains(&[from, to])
+                    || self.cut.contains(&[to, from]);
                 // The message arrives only at the node's current address.
                 if *alive && !lost && at == gossip.own().gossip {
                     gossip.receive(from, &message);
@@ -137,6 +142,24 @@ fn unresponsive_member_is_declared_dead_and_can_return() {
     cluster.nodes[2].1 = true;
     cluster.run_for(120);
     assert!(cluster.all_see_all_alive());
+}
+
+#[test]
+fn nobody_stays_suspect_after_a_short_outage() {
+    for count in [2, 5] {
+        for outage_seconds in [4, 7, 10, 13, 16] {
+            let mut cluster = Simulation::of(count, outage_seconds);
+            cluster.run_for(5);
+            cluster.cut = Vec::from_iter((1..count).map(|other| [key(0), key(other)]));
+            cluster.run_for(outage_seconds);
+            cluster.cut.clear();
+            // As when the bus reports a new path.
+            cluster.nodes[0].0.restart_announcements();
+            cluster.run_for(3);
+            let case = format!("{count} nodes, {outage_seconds} s");
+            assert!(cluster.all_see_all_alive(), "{case}");
+        }
+    }
 }
 
 #[test]
@@ -242,10 +265,11 @@ fn non_member_sends_nothing() {
 
 #[test]
 fn forgotten_suspicion_is_resolved() {
-    // In this test, the suspected member does not know of the suspicion, and the member that would
+    // In this test, the suspected member cannot be told of the suspicion, and the member that would
     // have declared it dead has started a new generation.
     let mut cluster = Simulation::of(5, 12);
     cluster.run_for(30);
+    cluster.cut = vec![[key(0), key(4)]];
     let suspicion = Update::new(cluster.nodes[4].0.own().clone(), 0, State::Suspect);
     let Gossip { foca, runtime, .. } = &mut cluster.nodes[0].0;
     foca.apply_many([suspicion].into_iter(), false, runtime)
