@@ -66,7 +66,9 @@ class ProgressPrinter:
 
     def pytest_runtest_logreport(self, report):
         if report.failed:
-            self.terminal.write_line(f"{report.nodeid} has failed")
+            crash = getattr(report.longrepr, "reprcrash", None)
+            reason = crash.message.partition("\n")[0][:500] if crash else ""
+            self.terminal.write_line(f"{report.nodeid} has failed: {reason}")
         lines = [line for name, line in report.user_properties if name == MEASURED]
         if report.when == "teardown" and lines:
             self.terminal.ensure_newline()
