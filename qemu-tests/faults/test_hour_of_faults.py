@@ -129,6 +129,8 @@ class FaultRun:
                 disk_fault.end()
             faults.end()
             time.sleep(2)  # Keep the clients running briefly after the repair.
+            # The faults can leave the cluster without a majority for a whole round.
+            wait_until(lambda: registers.answered > 100, RECOVERY_TIMEOUT, "the clients get 100 responses")
         finally:
             for client in clients:
                 client.done.set()
@@ -169,7 +171,6 @@ class FaultRun:
             f"{registers.answered} responses, {registers.unanswered} unanswered writes, {len(registers.keys)} keys; "
             f"all serve after {serving:.0f} s, report safe after {safe:.0f} s, and have everything without n{lost}"
         )
-        assert registers.answered > 100
 
 
 def inject_random_faults(seconds, report):
