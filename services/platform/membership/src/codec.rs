@@ -39,15 +39,15 @@ pub(crate) struct Trust {
     head: Option<(NodeId, Incarnation)>,
 }
 
-/// A ping with one update, for the member that the update is about. foca's own messages have the
+/// Gossip with one update, for the member that the update is about. foca's own messages have the
 /// same layout: the header, the number of updates, and the updates.
-pub(crate) fn ping_with(own: &NodeId, update: &Member<NodeId>) -> postcard::Result<Vec<u8>> {
+pub(crate) fn gossip_with(own: &NodeId, update: &Member<NodeId>) -> postcard::Result<Vec<u8>> {
     let header = Header {
         src: own.clone(),
         // foca does not reveal its own, and a receiver ignores an outdated one.
         src_incarnation: 0,
         dst: update.id().clone(),
-        message: Message::Ping(0),
+        message: Message::Gossip,
     };
     let mut message = Vec::new();
     PostcardCodec.encode_header(&header, &mut message)?;

@@ -163,12 +163,13 @@ impl Gossip {
 
     /// Tells each suspect of the suspicion, so that it can refute it. foca stops repeating an update
     /// after a few seconds, so a member whose line was down for that long would never hear of it.
+    /// This is no ping, because [`crate::probes`] repeats only the latest ping on other transports.
     fn remind_suspects(&mut self) {
         for (id, incarnation, _) in &self.suspects {
             let suspicion = Member::new(id.clone(), *incarnation, State::Suspect);
             // It fails only if an identity cannot be encoded, which cannot happen here.
-            if let Ok(ping) = codec::ping_with(self.foca.identity(), &suspicion) {
-                self.runtime.send_to(id.clone(), &ping);
+            if let Ok(message) = codec::gossip_with(self.foca.identity(), &suspicion) {
+                self.runtime.send_to(id.clone(), &message);
             }
         }
     }
@@ -212,6 +213,9 @@ impl Gossip {
         self.now = now;
         self.announce();
         while let Some(timer) = self.timers.take_due(now) {
+            if self.is_refuted(&timer) {
+                continue;
+            }
             let is_probe = matches!(timer, Timer::ProbeRandomMember(_));
             // An error means that a probe cycle came too late. foca starts the next one
             // automatically.
@@ -223,6 +227,21 @@ impl Gossip {
             self.set_timers();
         }
         while self.runtime.to_notify().is_some() {}
+    }
+
+    /// Whether the timer belongs to a suspicion that the member has refuted. foca would still tell
+    /// it that it is dead. If two members renew their generations at once, they lose each other.
+    fn is_refuted(&self, timer: &Timer<NodeId>) -> bool {
+        let Timer::ChangeSuspectToDown {
+            member_id,
+            incarnation,
+            ..
+        } = timer
+        else {
+            return false;
+        };
+        let state = self.state_of(&member_id.key);
+        state.is_some_and(|(id, _, current)| (id, current) != (member_id, *incarnation))
     }
 
     /// The time of the next call to [`Gossip::tick`].

@@ -149,15 +149,18 @@ fn nobody_stays_suspect_after_a_short_outage() {
     for count in [2, 5] {
         for outage_seconds in [4, 7, 10, 13, 16] {
             let mut cluster = Simulation::of(count, outage_seconds);
-            cluster.run_for(5);
+            cluster.run_for(6);
             cluster.cut = Vec::from_iter((1..count).map(|other| [key(0), key(other)]));
             cluster.run_for(outage_seconds);
             cluster.cut.clear();
             // As when the bus reports a new path.
             cluster.nodes[0].0.restart_announcements();
             cluster.run_for(3);
-            let case = format!("{count} nodes, {outage_seconds} s");
-            assert!(cluster.all_see_all_alive(), "{case}");
+            for second in 0..20 {
+                cluster.run_for(1);
+                let case = format!("{count} nodes, {outage_seconds} s, {second} s later");
+                assert!(cluster.all_see_all_alive(), "{case}");
+            }
         }
     }
 }
