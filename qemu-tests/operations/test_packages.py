@@ -207,6 +207,8 @@ def test_documented_cargo_install_builds_a_working_program(tmp_path):
     """Installs the last commit of this clone, so it repeats the whole build."""
     (command,) = re.findall(r"(?s)```sh\n(RUSTFLAGS=.*?)```", (REPOSITORY / "docs/install.md").read_text())
     variables = os.environ | {"CARGO_INSTALL_ROOT": str(tmp_path)}
+    # cargo moves the program out of the target directory, where other tests need it.
+    variables.pop("CARGO_TARGET_DIR", None)
     subprocess.run(command.replace("ADDRESS", REPOSITORY.as_uri()), shell=True, cwd=tmp_path, env=variables, check=True)
     with Home.start(built=tmp_path / "bin/trousseau") as home:
         home.put("k", b"installed")
