@@ -9,14 +9,14 @@ its own network namespace, without a route to the host's network. Both need root
 import hashlib
 import io
 import json
-import os
 import subprocess
 import tarfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import cgroups
 from conda import conda_program
 from guests import archive, cached, packages
 from home import Home, wait_until
@@ -116,17 +116,6 @@ def unpack_docker(tree: Path) -> None:
     (tree / "usr/bin/docker-init").symlink_to("tini-static")
 
 
-def remove_cgroup(name: str) -> bool:
-    """Returns false while it has processes."""
-    root = Path("/sys/fs/cgroup")
-    with suppress(OSError):
-        for hierarchy in root, *root.iterdir():
-            for directory, _, _ in os.walk(hierarchy / name, topdown=False):
-                os.rmdir(directory)
-        return True
-    return False
-
-
 @contextmanager
 def docker(image: Path) -> Iterator[Docker]:
     """Debian's Docker daemon, which is not installed on the host. It also has its own mount and PID
@@ -139,7 +128,7 @@ def docker(image: Path) -> Iterator[Docker]:
             "env", "-i", f"HOME={work}", f"DOCKER_HOST={socket}", f"PATH={tree}/usr/bin:{tree}/usr/sbin:{PATH}",
             f"LD_LIBRARY_PATH={libraries}:{tree}/lib/x86_64-linux-gnu", f"XTABLES_LIBDIR={libraries}/xtables",
         ]
-        network.callback(wait_until, lambda: remove_cgroup(cgroup), 60, "Docker's containers end")
+        network.callback(wait_until, lambda: cgroups.remove(cgroup), 60, "Docker's containers end")
         daemon = network.start(
             *environment, "unshare", "--mount", "--pid", "--mount-proc", "--kill-child",
             "sh", "-c", PRIVATE_MOUNTS, "sh",

@@ -27,6 +27,7 @@ from typing import ClassVar
 import boto3
 from botocore.config import Config
 
+import cgroups
 from ports import free_port
 
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -180,6 +181,7 @@ class Home(Store):
     removes it."""
 
     running: ClassVar[list] = []  # Nodes that were not removed: conftest.py prints their logs if a test fails.
+    left_cgroups: ClassVar[set] = set()  # Those of ended nodes, until they are removed.
 
     @classmethod
     def start(cls, user=USERS[0], **options):
@@ -238,6 +240,7 @@ class Home(Store):
         self.log_path = self.directory / "log"
         self.log_path.touch()
         self.launcher = None
+        self.cgroups = set()
         self.ready = None
         self._s3 = None
         self._s3_lock = threading.Lock()
@@ -312,6 +315,7 @@ class Home(Store):
 
     def kill_tree(self):
         """Sends SIGKILL to the launcher; all processes that it started must exit with it."""
+        self.cgroups |= cgroups.of_node(self._tree())
         self.launcher.kill()
         self.launcher.wait()
         self.launcher.stdout.close()
@@ -352,6 +356,8 @@ class Home(Store):
         if self in Home.running:
             Home.running.remove(self)
         shutil.rmtree(self.directory, ignore_errors=True)
+        # The processes of this node may still be exiting; then the next node to end tries again.
+        Home.left_cgroups = {name for name in Home.left_cgroups | self.cgroups if not cgroups.remove(name)}
 
     def __enter__(self):
         return self

@@ -64,8 +64,8 @@ quick_checks() {
     step "lints, unit and property tests" env PROPTEST_RNG_SEED=1 qemu-tests/unit-tests.py
 }
 
-# A node that is killed leaves its cgroups for its next start. Most nodes of the tests never start
-# again, and the kernel allows 65,535 memory cgroups. Nodes that still have a process are skipped.
+# A node that is killed leaves its cgroups for its next start. The harness removes them, except those
+# of its last nodes and of an interrupted run. Nodes that still have a process are skipped.
 remove_cgroups_of_killed_nodes() {
     local node
     for node in /sys/fs/cgroup/{,memory/,pids/,cpu/,blkio/}trousseau-*/; do
