@@ -268,7 +268,7 @@ fn non_member_sends_nothing() {
 
 #[test]
 fn forgotten_suspicion_is_resolved() {
-    // In this test, the suspected member cannot be told of the suspicion, and the member that would
+    // In this test, the suspected member cannot be notified, and the member that would
     // have declared it dead has started a new generation.
     let mut cluster = Simulation::of(5, 12);
     cluster.run_for(30);
