@@ -86,7 +86,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use strays::Strays;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tombstones::Tombstones;
 use transfers::TransferQueue;
 use unreadable::UnreadableBlocks;
@@ -111,6 +111,9 @@ pub(crate) struct Replication<D: Disk> {
     packs: Rc<Packs<D>>,
     peers: Rc<dyn Peers>,
     placement_state: RefCell<PlacementState>,
+    /// Held while the placement is replaced. The call of a metadata service that has just exited
+    /// may still be running when its successor calls.
+    placement_lock: Semaphore,
     transfer_queues: RefCell<BTreeMap<String, Rc<TransferQueue>>>,
     uploads: InFlight<commit::Upload>,
     fetches: InFlight<Result<FetchOutcome, BlockError>>,
@@ -182,6 +185,7 @@ impl<D: Disk> Replication<D> {
             packs,
             peers,
             placement_state: RefCell::new(state),
+            placement_lock: Semaphore::new(1),
             transfer_queues: RefCell::default(),
             uploads: InFlight::default(),
             fetches: InFlight::default(),
@@ -272,6 +276,7 @@ impl<D: Disk> Replication<D> {
             let reason = "invalid placement";
             return Err(BlockError::Refused(reason.into()));
         }
+        let _permit = self.placement_lock.acquire().await;
         if self
             .placement()
             .is_some_and(|current| current.version >= placement.version)

@@ -24,6 +24,23 @@ fn replicas_in(lists: &[&[u8]], block: &BlockRef) -> Vec<usize> {
 }
 
 #[test]
+fn newest_of_concurrent_placements_is_kept() {
+    for versions in [[1, 1], [1, 2], [2, 1]] {
+        run(async {
+            let mut cluster = Cluster::of(3).await;
+            let [first, second] = versions.map(|one| cluster.set_placement(one, THREE, None));
+            tokio::join!(first, second);
+            let current = |cluster: &Cluster| cluster.replication(0).placement().unwrap().version;
+            let newest = versions[0].max(versions[1]);
+            assert_eq!(current(&cluster), newest);
+            cluster.crash(0).await;
+            cluster.start(0).await;
+            assert_eq!(current(&cluster), newest);
+        });
+    }
+}
+
+#[test]
 fn old_copies_stay_until_the_new_node_has_them() {
     run(async {
         let cluster = Cluster::of(4).await;
