@@ -45,9 +45,8 @@ pub(crate) struct Gossip {
     others: Vec<(NodeKey, Option<SocketAddr>)>,
     /// The time of the next announcement, and the interval after it.
     announce: Option<(Instant, Duration)>,
-    /// The members that were suspect at the last check, each with its incarnation and the time it
-    /// was first seen as suspect.
-    suspects: Vec<(NodeId, u16, Instant)>,
+    /// The members that were suspect at the last check, each with the time it was first seen so.
+    suspects: Vec<(Member<NodeId>, Instant)>,
 }
 
 fn config() -> Config {
@@ -161,38 +160,30 @@ impl Gossip {
         self.set_timers();
     }
 
-    /// Tells each suspect of the suspicion, so that it can refute it. foca stops repeating an update
-    /// after a few seconds, so a member whose line was down for that long would never hear of it.
-    /// This is no ping, because [`crate::probes`] repeats only the latest ping on other transports.
-    fn remind_suspects(&mut self) {
-        for (id, incarnation, _) in &self.suspects {
-            let suspicion = Member::new(id.clone(), *incarnation, State::Suspect);
-            // It fails only if an identity cannot be encoded, which cannot happen here.
-            if let Ok(message) = codec::gossip_with(self.foca.identity(), &suspicion) {
-                self.runtime.send_to(id.clone(), &message);
-            }
-        }
-    }
-
-    /// Declares a member dead if it stays suspect for too long. Normally the member whose probe has
-    /// failed does this, but it forgets the suspicion when its own generation changes. If the
+    /// Follows up on each suspicion, because foca may not.
+    ///
+    /// The suspect is told, so that it can refute it. foca stops repeating an update after a few
+    /// seconds, so a member whose line was down for that long would never hear of it. This is no
+    /// ping, because [`crate::probes`] repeats only the latest ping on other transports.
+    ///
+    /// A member that stays suspect for too long is declared dead. Normally the member whose probe
+    /// has failed does this, but it forgets the suspicion when its own generation changes. If the
     /// suspect is actually alive, it finds out with its next message and starts a new generation.
-    fn expire_suspects(&mut self) {
+    fn check_suspects(&mut self) {
+        let before = std::mem::take(&mut self.suspects);
+        let mut dead = Vec::new();
         let all = self.foca.iter_membership_state();
-        let suspects = all.filter(|member| member.state() == State::Suspect);
-        let suspects = suspects.map(|member| {
-            let (id, incarnation) = (member.id(), member.incarnation());
-            let mut before = self.suspects.iter();
-            let before = before.find(|(other, at, _)| other == id && *at == incarnation);
-            let since = before.map_or(self.now, |(.., since)| *since);
-            (id.clone(), incarnation, since)
-        });
-        self.suspects = suspects.collect();
-        let expired = |since: &Instant| self.now - *since >= SUSPECT_TIMEOUT * 2;
-        let expired = self.suspects.iter().filter(|(.., since)| expired(since));
-        let dead: Vec<Member<NodeId>> = expired
-            .map(|(id, incarnation, _)| Member::new(id.clone(), *incarnation, State::Down))
-            .collect();
+        for suspect in all.filter(|member| member.state() == State::Suspect) {
+            let known = before.iter().find(|(other, _)| other == suspect);
+            let since = known.map_or(self.now, |(_, since)| *since);
+            let id = suspect.id().clone();
+            if self.now - since >= SUSPECT_TIMEOUT * 2 {
+                dead.push(Member::new(id, suspect.incarnation(), State::Down));
+            } else if let Ok(message) = codec::gossip_with(self.foca.identity(), suspect) {
+                self.runtime.send_to(id, &message);
+            }
+            self.suspects.push((suspect.clone(), since));
+        }
         // It fails only if an identity cannot be encoded, which cannot happen here.
         let _ = self
             .foca
@@ -221,8 +212,7 @@ impl Gossip {
             // automatically.
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
             if is_probe {
-                self.expire_suspects();
-                self.remind_suspects();
+                self.check_suspects();
             }
             self.set_timers();
         }
