@@ -9,6 +9,7 @@ Run this after every change to the messages between nodes or to the data on thei
 The first run builds the released program (released/build) from the history in the clone.
 """
 
+import itertools
 import random
 import subprocess
 import threading
@@ -20,6 +21,7 @@ from cluster import Writers
 from guests import HTTPD, counter_in, image, install
 from history import FAILED
 from home import Home, program, wait_until, wait_until_passes
+from homes import Homes
 from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
 from replicated import append_and_sync, owner, shell_image
 from samples import INLINE_MAX, KIB, MIB, PACKED_MAX, bytes_of, refused
@@ -305,3 +307,35 @@ def test_node_of_0_3_gets_only_site_rules_that_it_accepts(tmp_path):
         s3.create_bucket(Bucket="choir")
         with refused("InvalidBucketState", 409):
             s3.put_bucket_website(Bucket="choir", WebsiteConfiguration=website)
+
+
+class HomesWithOldNode(Homes):
+    """The node n1 runs the last release."""
+
+    def new_home(self):
+        home = super().new_home()
+        if len(self.homes) == 1:
+            home.program = released_program(RELEASES[-1])
+        return home
+
+
+@pytest.mark.long
+def test_nodes_of_two_releases_find_each_other_after_short_outages(report):
+    def states(home):
+        return {member["name"]: member["state"] for member in home.run_json("members")}
+
+    def all_alive():
+        return all(set(states(home).values()) == {"alive"} for home in homes)
+
+    with HomesWithOldNode.of(3) as homes:
+        for state, number in itertools.product(["suspect", "gone"], [1, 2]):
+            home = homes[number]
+            homes.cut_off([number])
+            wait_until(lambda: states(homes[0])[home.name] == state, RECOVERY_TIMEOUT, f"{home.name} is {state}")
+            time.sleep(4)  # Until gossip has stopped repeating the news.
+            homes.heal()
+            healed = time.monotonic()
+            wait_until(all_alive, RECOVERY_TIMEOUT, "all nodes are alive again")
+            report(f"{home.name} was {state}: all are alive after {time.monotonic() - healed:.0f} s")
+            home.put(f"{state}/{number}", b"after")
+            assert [other.get(f"{state}/{number}") for other in homes] == [b"after"] * 3
