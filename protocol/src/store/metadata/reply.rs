@@ -366,6 +366,11 @@ replies!(
             #[serde(deserialize_with = "crate::message::limit_depth")]
             replies: Vec<Option<Reply>>,
         },
+        /// The revisions of the applications' vault entries.
+        ApplicationRevisions {
+            /// Their sum, which each change raises. `None` until all members run release 0.4.
+            sum: Option<u64>,
+        },
     }
 );
 

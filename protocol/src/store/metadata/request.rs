@@ -643,6 +643,10 @@ requests!(
             /// At most [`LOOKUPS_MAX`](super::LOOKUPS_MAX).
             lookups: Vec<super::Lookup>,
         },
+        /// Tells whether the entries under [`crate::volumes::VAULT_PREFIX`] have changed, without
+        /// listing them. Read.
+        #[reply(reply::ApplicationRevisions)]
+        SumApplicationRevisions,
     }
 );
 

@@ -127,6 +127,7 @@ impl Operation {
             Self::VaultEntry { name } if members::covers(name) => members::readers(name),
             Self::ListVault { prefix, .. } if members::covers(prefix) => members::listers(prefix),
             Self::VaultEntry { .. } | Self::ListVault { .. } => &[VAULT, BACKUP],
+            Self::SumApplicationRevisions => &[VAULT],
             Self::SnapshotVersions { .. } => &[BACKUP, VOLUME],
             Self::SnapshotParts { .. } | Self::SnapshotKeys { .. } | Self::ReadJournal { .. } => {
                 &[BACKUP]

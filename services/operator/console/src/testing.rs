@@ -508,6 +508,15 @@ impl MockNode {
                 after,
                 due_ms,
             } => Ok(self.list_vault(&prefix, after, due_ms)),
+            Operation::SumApplicationRevisions => {
+                let vault = self.vault.borrow();
+                let entries = vault
+                    .values()
+                    .filter(|one| one.name.starts_with(protocol::volumes::VAULT_PREFIX));
+                let sum = entries.map(|one| one.revision).sum();
+                let sum = (!self.has_member_before_0_4.get()).then_some(sum);
+                Ok(Reply::ApplicationRevisions { sum })
+            }
             Operation::GetReplicaProgress { .. } => Ok(Reply::ReplicaProgress(Vec::new())),
             Operation::Clocks => Ok(Reply::Clocks(Vec::new())),
             Operation::CountLeasedReads => Ok(Reply::LeasedReads { count: 0 }),

@@ -41,6 +41,8 @@ thread_local! {
     /// The sum of the vault entry revisions at the last sync, and when to retry that sync. The
     /// entries are never deleted, so each change raises the sum.
     static SYNCED: Cell<(u64, Option<Instant>)> = const { Cell::new((0, None)) };
+    /// The result of the last listing.
+    static LISTED: Cell<Revisions> = Cell::default();
     /// Whether a sync is due although no entry has changed.
     static IS_REQUESTED: Cell<bool> = const { Cell::new(false) };
     /// Why the last sync failed.
@@ -94,24 +96,43 @@ fn request_sync() {
     IS_REQUESTED.set(true);
 }
 
-/// The sum of the revisions that a sync applies, whether there are applications, and the revision
-/// of the cluster's settings.
-async fn read_revisions(console: &Console) -> Result<(u64, bool, u64), CommandError> {
-    let (mut sum, mut has_applications, mut settings) = (0, false, 0);
+/// A summary of the vault's entries under [`VAULT_PREFIX`].
+#[derive(Clone, Copy, Default)]
+struct Revisions {
+    /// The sum of the revisions that a sync applies.
+    sum: u64,
+    /// The revision of the cluster's settings.
+    settings: u64,
+    has_applications: bool,
+}
+
+/// Lists the entries only after a change, because a gateway gets them from another home.
+async fn read_revisions(console: &Console) -> Result<Revisions, CommandError> {
+    let total = console.read(request::SumApplicationRevisions).await?.sum;
+    let last = LISTED.get();
+    if total == Some(last.sum + last.settings) {
+        return Ok(last);
+    }
+    let mut found = Revisions::default();
     vault::each(console, VAULT_PREFIX, |entry| {
         if entry.name == protocol::cluster_settings::ENTRY {
-            settings = entry.revision;
+            found.settings = entry.revision;
             return;
         }
-        sum += entry.revision;
-        has_applications |= !entry.name.starts_with(TRUST_PREFIX);
+        found.sum += entry.revision;
+        found.has_applications |= !entry.name.starts_with(TRUST_PREFIX);
     })
     .await?;
-    Ok((sum, has_applications, settings))
+    LISTED.set(found);
+    Ok(found)
 }
 
 async fn sync_if_changed(console: &Console) -> Result<(), CommandError> {
-    let (sum, has_applications, settings) = read_revisions(console).await?;
+    let Revisions {
+        sum,
+        settings,
+        has_applications,
+    } = read_revisions(console).await?;
     cluster_settings::observe(console, settings).await;
     let (synced, retry_at) = SYNCED.get();
     if !IS_REQUESTED.take() && sum == synced && retry_at.is_none_or(|at| Instant::now() < at) {
@@ -254,7 +275,7 @@ async fn describe_move(
 
 /// For `apply`: asks the scheduler for the best node for an application.
 pub(crate) async fn destination(console: &Console, name: String, pending: Vec<String>) -> Answer {
-    let (sum, ..) = read_revisions(console).await?;
+    let sum = read_revisions(console).await?.sum;
     let failed_nodes = sync_problem::failed_nodes(console, sum).await?;
     if !failed_nodes.is_empty() {
         // One of them may have just installed this application, and failed for another.
@@ -301,4 +322,41 @@ pub(crate) async fn placement(console: &Console) -> Answer {
         "copies": newest.map_or(1, |one| one.copies),
         "zones": zones.len(),
     })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use console::testing::{self, MockNode};
+
+    #[test]
+    fn poll_lists_the_entries_only_after_a_change() {
+        testing::run(async {
+            let mock = MockNode::new();
+            let console = testing::console(&mock, crate::APPLICATION);
+            let put = async |name: &str| {
+                let existing = vault::get(&console, name.into()).await.unwrap();
+                vault::put(&console, name.into(), existing, Vec::new())
+                    .await
+                    .unwrap();
+            };
+            let poll = async || {
+                mock.call_count.set(0);
+                let found = read_revisions(&console).await.unwrap();
+                (found.sum, found.settings, mock.call_count.get() > 1)
+            };
+            for (name, sum, settings) in [
+                ("applications/records/notes", 1, 0),
+                ("applications/records/notes", 2, 0),
+                (protocol::cluster_settings::ENTRY, 2, 1),
+            ] {
+                put(name).await;
+                assert_eq!(poll().await, (sum, settings, true));
+                assert_eq!(poll().await, (sum, settings, false));
+            }
+            mock.has_member_before_0_4.set(true);
+            put("applications/records/wiki").await;
+            assert_eq!(poll().await, (3, 1, true));
+        });
+    }
 }

@@ -26,6 +26,7 @@ pub fn is_scanning_read(operation: &Operation) -> bool {
             | Operation::ListParts { .. }
             | Operation::ListObjectParts { .. }
             | Operation::ListVault { .. }
+            | Operation::SumApplicationRevisions
             | Operation::ListNonSitePolicies { .. }
             | Operation::ListSiteLogins { .. }
             | Operation::LookUp { .. }
@@ -67,6 +68,9 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             after,
             due_ms,
         } => vault::list(rows, prefix, after.as_deref(), *due_ms)?,
+        Operation::SumApplicationRevisions => Ok(Reply::ApplicationRevisions {
+            sum: Some(vault::sum_revisions(rows, protocol::volumes::VAULT_PREFIX)?),
+        }),
         Operation::GetBucketSetting { bucket, kind } => settings::get(rows, *bucket, *kind)?,
         Operation::ListKeys { after, limit } => listing::keys(rows, after.as_deref(), *limit)?,
         Operation::ListBuckets {

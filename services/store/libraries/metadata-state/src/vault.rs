@@ -52,6 +52,22 @@ pub(super) fn list<R: Rows>(
     Ok(Ok(Reply::VaultEntries { entries, next }))
 }
 
+/// The sum of the revisions of the entries with a prefix.
+pub(super) fn sum_revisions<R: Rows>(rows: &R, prefix: &str) -> Result<u64, Error> {
+    let start = rows::vault_entry(prefix);
+    let mut sum = 0;
+    scan_range(
+        rows,
+        &start,
+        &rows::prefix_end(start.clone()),
+        |_, value| {
+            sum += rows::decode::<VaultEntry>(value, "vault entry")?.revision;
+            Ok(Continue(()))
+        },
+    )?;
+    Ok(sum)
+}
+
 /// Checks that the caller has seen the current revision of an entry.
 fn has_revision<R: Rows>(rows: &R, name: &str, revision: u64) -> Result<bool, Error> {
     Ok(get(rows, name)?.map_or(0, |entry| entry.revision) == revision)

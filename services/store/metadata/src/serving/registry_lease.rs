@@ -177,7 +177,10 @@ impl RegistryLease {
         }
         let is_untracked = matches!(
             read,
-            Operation::VaultEntry { .. } | Operation::ListVault { .. } | Operation::BackupTimes
+            Operation::VaultEntry { .. }
+                | Operation::ListVault { .. }
+                | Operation::SumApplicationRevisions
+                | Operation::BackupTimes
         );
         let is_recent = |at: Instant| at.elapsed() < LEASE;
         self.is_held() && !(is_untracked && self.untracked_change_at.get().is_some_and(is_recent))

@@ -157,6 +157,7 @@ impl Service {
             )),
             Operation::GetTriggerStates { .. } => Ok(Reply::TriggerStates(None)),
             Operation::GetTotals { .. } => Ok(Reply::Totals(None)),
+            Operation::SumApplicationRevisions => Ok(Reply::ApplicationRevisions { sum: None }),
             Operation::LookUp { lookups } => self.look_up_singly(scope, lookups).await,
             Operation::ListSiteLogins { .. } if self.registry_lease.is_held() => {
                 Ok(self.read_last_copy(operation.clone()).await?)
@@ -435,6 +436,7 @@ fn is_poll(operation: &Operation) -> bool {
         Operation::ListVault { prefix, .. } => prefix.starts_with(VAULT_PREFIX),
         Operation::VaultEntry { name } => name.starts_with(VAULT_PREFIX),
         Operation::Applications
+        | Operation::SumApplicationRevisions
         | Operation::GetDestination { .. }
         | Operation::MoveApplication { .. }
         | Operation::GetTriggerStates { .. }
@@ -505,6 +507,7 @@ fn is_read_of_release_0_4(operation: &Operation) -> bool {
             | Operation::GetDestination { .. }
             | Operation::ReadJournal { .. }
             | Operation::SnapshotKeys { .. }
+            | Operation::SumApplicationRevisions
     )
 }
 

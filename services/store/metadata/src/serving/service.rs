@@ -601,6 +601,7 @@ pub(crate) fn read_target(operation: &Operation) -> Option<ReadTarget> {
         | Operation::BackupTimes
         | Operation::VaultEntry { .. }
         | Operation::ListVault { .. }
+        | Operation::SumApplicationRevisions
         | Operation::GetBucketSetting { .. }
         | Operation::ListNonSitePolicies { .. }
         | Operation::ListSiteLogins { .. }

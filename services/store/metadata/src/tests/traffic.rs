@@ -1,6 +1,8 @@
 //! The number and the size of the messages between nodes, when idle and for single writes.
 
 use super::*;
+use protocol::metadata::request::{PutVaultEntry, SumApplicationRevisions};
+use protocol::metadata::{VaultEntry, VaultSecret};
 use tokio::time::sleep;
 
 /// Creates a cluster, and waits until its leaders are distributed.
@@ -83,6 +85,39 @@ fn renewal_of_read_leases_does_not_grow_with_the_buckets() {
             assert_eq!(value_of(&read(bucket).await.unwrap()), 7);
             sleep(Duration::from_secs(3)).await;
         }
+    });
+}
+
+#[test]
+fn gateway_detects_changes_of_applications_in_few_bytes() {
+    World::run(7, 1, async |world| {
+        settled_cluster(&world, 3).await;
+        world.join("n4", "zone-4", 0).await;
+        let put = async |name: String, revision| {
+            let entry = VaultEntry {
+                name,
+                revision,
+                value: vec![0; 100],
+                due_ms: None,
+                secret: VaultSecret::Plain(Vec::new()),
+            };
+            world.get("n1", PutVaultEntry(entry)).await;
+        };
+        let sum = async |node| world.get(node, SumApplicationRevisions).await.sum;
+        for number in 0..100 {
+            put(format!("applications/records/{number}"), 0).await;
+        }
+        put("other".into(), 0).await;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(sum("n4").await, Some(100));
+        let (_, bytes) = traffic_during(&world, sum("n4")).await;
+        assert!((1..1_000).contains(&bytes), "{bytes} bytes");
+
+        put("applications/records/7".into(), 1).await;
+        assert_eq!((sum("n1").await, sum("n4").await), (Some(101), Some(101)));
+        let links = world.node("n4").parts.service.proposer.peer_links().clone();
+        links.assume_release(release::V0_3);
+        assert_eq!(sum("n4").await, None);
     });
 }
 
