@@ -328,17 +328,23 @@ pub(crate) async fn placement(console: &Console) -> Answer {
 mod tests {
     use super::*;
     use console::testing::{self, MockNode};
+    use protocol::metadata::{VaultEntry, VaultSecret};
 
     #[test]
     fn poll_lists_the_entries_only_after_a_change() {
         testing::run(async {
             let mock = MockNode::new();
             let console = testing::console(&mock, crate::APPLICATION);
-            let put = async |name: &str| {
-                let existing = vault::get(&console, name.into()).await.unwrap();
-                vault::put(&console, name.into(), existing, Vec::new())
-                    .await
-                    .unwrap();
+            let put = |name: &str| {
+                let mut vault = mock.vault.borrow_mut();
+                let entry = VaultEntry {
+                    name: name.into(),
+                    revision: vault.get(name).map_or(1, |last| last.revision + 1),
+                    value: Vec::new(),
+                    due_ms: None,
+                    secret: VaultSecret::Hidden,
+                };
+                vault.insert(name.into(), entry);
             };
             let poll = async || {
                 mock.call_count.set(0);
@@ -350,12 +356,12 @@ mod tests {
                 ("applications/records/notes", 2, 0),
                 (protocol::cluster_settings::ENTRY, 2, 1),
             ] {
-                put(name).await;
+                put(name);
                 assert_eq!(poll().await, (sum, settings, true));
                 assert_eq!(poll().await, (sum, settings, false));
             }
             mock.has_member_before_0_4.set(true);
-            put("applications/records/wiki").await;
+            put("applications/records/wiki");
             assert_eq!(poll().await, (3, 1, true));
         });
     }
