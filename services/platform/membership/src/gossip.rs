@@ -162,7 +162,7 @@ impl Gossip {
 
     /// Follows up on each suspicion, because foca may not.
     ///
-    /// The suspect is told, so that it can refute it. foca stops repeating an update after a few
+    /// The suspect is notified, so that it can refute it. foca stops repeating an update after a few
     /// seconds, so a member whose line was down for that long would never hear of it. This is no
     /// ping, because [`crate::probes`] repeats only the latest ping on other transports.
     ///
