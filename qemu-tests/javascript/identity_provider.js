@@ -6,6 +6,7 @@ const fs = require("node:fs");
 const http = require("node:http");
 const https = require("node:https");
 const { text } = require("node:stream/consumers");
+const { default: Provider } = require("oidc-provider");
 
 const LOGIN_PAGE = `<!doctype html><html lang="en"><title>Provider</title>
 <form method="post"><label>Account <input name="login"></label><button>Continue</button></form>`;
@@ -20,8 +21,7 @@ function newKey(algorithm) {
   return { ...privateKey.export({ format: "jwk" }), kid: crypto.randomUUID() };
 }
 
-async function main({ issuer, port, clients, algorithm, token_seconds, name_in_token, certificate, key }) {
-  const { default: Provider } = await import(require.resolve("oidc-provider"));
+function main({ issuer, port, clients, algorithm, token_seconds, name_in_token, certificate, key }) {
   const names = new Map();
   const provider = new Provider(issuer, {
     clients: clients.map(client => ({ ...client, id_token_signed_response_alg: algorithm })),
