@@ -1,5 +1,6 @@
 """Fixtures for all tests: a node for each test or module, and the node's log if a test fails."""
 
+import os
 import random
 import secrets
 import time
@@ -8,13 +9,16 @@ import pytest
 
 from clients import big, run, tree  # noqa: F401 - fixtures
 from cluster import Cluster
-from home import USERS, Home
+from home import TARGET, USERS, Home
 from machine import Image, Machine, node_toml
 from stored import RELEASES, released_program
 from variants import long
 from wire import Key
 
 MEASURED = "measured"
+
+# scripts/install links Node.js here, if the host lacks a recent one.
+os.environ["PATH"] = f"{TARGET.resolve()}/qemu-tests/bin:{os.environ['PATH']}"
 
 
 def pytest_addoption(parser):

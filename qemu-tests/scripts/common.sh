@@ -15,6 +15,8 @@ if [[ -n ${CI:-} && -z ${CARGO_TARGET_DIR:-} && -z $(git status --porcelain) ]];
 fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
 venv=$target/qemu-tests/venv
+programs=$target/qemu-tests/bin # Node.js, if the host lacks a recent one
+PATH=$programs:$PATH
 launchers=services/applications/activation/launchers
 
 cpu_ticks() { # of this computer since its boot: busy, and all
