@@ -20,12 +20,12 @@ jobs:
     runs-on: ${{ vars.RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 360
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests create namespaces, cgroups and loop devices. Their data needs a real file system.
       options: --privileged --init --cgroupns=host --volume /dev:/dev --volume /tmp
     env:
       # A newer compiler has new lints, so it is updated by a commit.
-      RUSTUP_TOOLCHAIN: 1.95.0
+      RUSTUP_TOOLCHAIN: 1.100.1
       XDG_CACHE_HOME: /var/cache
       CARGO_TARGET_DIR: /var/cache/trousseau/target
       CORPUS: /var/cache/trousseau/corpus
