@@ -294,6 +294,19 @@ def dovecot_ldap() -> Path:
     )
 
 
+def nodejs() -> Path:
+    """Node.js 26 from conda-forge, under the tag that the recipe `calls` names."""
+    prefix = conda("nodejs=26.10.0", dependencies=True)
+    return build(
+        "node:26.10.0-bookworm-slim",
+        copied("node", {f"usr/local/{name}": prefix / name for name in ("bin/node", "lib")}),
+        command=["node"],
+        ports=[],
+        users={"node": (1000, "/home/node")},
+        environment=["LD_LIBRARY_PATH=/usr/local/lib"],  # The loader needs /proc to resolve $ORIGIN.
+    )
+
+
 def chat() -> Path:
     """A Node application that listens on port 80 as an ordinary user."""
     return build(

@@ -1,9 +1,9 @@
-"""The recipe `calls`, with Debian's coturn and Node.js."""
+"""The recipe `calls`, with Debian's coturn and conda-forge's Node.js."""
 
 import json
 import secrets
 
-from images import build, debian
+from images import build, debian, nodejs
 from recipes import RecipeClient
 from single_sign_on import ScriptedBrowser
 
@@ -20,13 +20,7 @@ def images():
             volumes={"/var/lib/coturn": "nobody"},
             User="nobody",
         ),
-        build(
-            "node:24.14.0-bookworm-slim",
-            debian("nodejs", "node-ws"),  # The layer of `images.chat`.
-            command=["node"],
-            ports=[],
-            users={"node": (1000, "/home/node")},
-        ),
+        nodejs(),
     ]
 
 
