@@ -9,7 +9,7 @@ import pytest
 
 from guests import DEBIANS_PYTHON, EXAMPLES, archive, image, install, python
 from home import REPOSITORY, USERS, Home, wait_until
-from images import chat
+from images import chat, nodejs
 from samples import MIB, bytes_of
 
 PYTHON = """import json, os, socket, subprocess
@@ -49,9 +49,9 @@ while True:
 """
 
 
-def node_with_runtimes(user):
+def node_with_runtimes(user, **runtimes):
     with Home.start(user, web_domains=[]) as home:
-        for runtime, built in [("python", python()), ("javascript", chat())]:
+        for runtime, built in runtimes.items():
             # An ordinary user may have no access to the build directory.
             home.run_json("install", shutil.copy(built, home.directory), "--runtime", runtime, "--yes")
         with home.without_restarts():
@@ -60,12 +60,23 @@ def node_with_runtimes(user):
 
 @pytest.fixture(scope="module")
 def node():
-    yield from node_with_runtimes(USERS[0])
+    yield from node_with_runtimes(USERS[0], python=python(), javascript=chat())
 
 
 @pytest.fixture(scope="module")
 def node_without_cgroups():
-    yield from node_with_runtimes(USERS[-1])
+    yield from node_with_runtimes(USERS[-1], python=python(), javascript=chat())
+
+
+@pytest.fixture(scope="module")
+def node_with_nodejs_26():
+    """The runtime of `node` is Debian's older Node.js, which operators may still have installed."""
+    yield from node_with_runtimes(USERS[0], javascript=nodejs())
+
+
+@pytest.fixture(scope="module")
+def node_with_nodejs_26_without_cgroups():
+    yield from node_with_runtimes(USERS[-1], javascript=nodejs())
 
 
 def deploy(node, file, source, *options):
@@ -86,10 +97,13 @@ def wait_for_line(node, name, text):
     wait_until(lambda: text in "\n".join(node.run_json("function", "logs", name)), 60, node.log)
 
 
-@pytest.mark.parametrize("host", ["node", "node_without_cgroups"])
-@pytest.mark.parametrize("fence, file", [("python", "hello.py"), ("js", "hallo.js")])
-def test_documented_example_counts_its_visitors(request, host, fence, file):
-    node = request.getfixturevalue(host)
+@pytest.mark.parametrize("suffix", ["", "_without_cgroups"])
+@pytest.mark.parametrize(
+    "host, fence, file",
+    [("node", "python", "hello.py"), ("node", "js", "hallo.js"), ("node_with_nodejs_26", "js", "hallo.js")],
+)
+def test_documented_example_counts_its_visitors(request, host, suffix, fence, file):
+    node = request.getfixturevalue(host + suffix)
     page = (REPOSITORY / "docs/operations/functions.md").read_text()
     [source] = re.findall(rf"```{fence}\n(.*?)```", page, re.DOTALL)
     name = deploy(node, file, "\ufeff" + source.replace("\n", "\r\n"), "--write")
@@ -97,15 +111,18 @@ def test_documented_example_counts_its_visitors(request, host, fence, file):
 
 
 @pytest.mark.parametrize(
-    "file, source, variable, error",
+    "host, file, source, variable, error",
     [
-        ("snake.py", PYTHON, "os.environ['WORD']", "1 / 0"),
-        ("module.js", JAVASCRIPT + "export default { fetch };", "env.WORD", "null.x"),
-        ("common.js", JAVASCRIPT + "module.exports = fetch;", "env.WORD", "null.x"),
+        ("node", "snake.py", PYTHON, "os.environ['WORD']", "1 / 0"),
+        ("node", "module.js", JAVASCRIPT + "export default { fetch };", "env.WORD", "null.x"),
+        ("node", "common.js", JAVASCRIPT + "module.exports = fetch;", "env.WORD", "null.x"),
+        ("node_with_nodejs_26", "module.js", JAVASCRIPT + "export default { fetch };", "env.WORD", "null.x"),
+        ("node_with_nodejs_26", "common.js", JAVASCRIPT + "module.exports = fetch;", "env.WORD", "null.x"),
     ],
-    ids=["python", "module", "commonjs"],
+    ids=["python", "module", "commonjs", "module-26", "commonjs-26"],
 )
-def test_script_gets_bodies_and_its_bucket_and_survives_an_error(node, file, source, variable, error):
+def test_script_gets_bodies_and_its_bucket_and_survives_an_error(request, host, file, source, variable, error):
+    node = request.getfixturevalue(host)
     name, data = deploy(node, file, source, "--write", "--env", "WORD=héllo", "--memory", 128), bytes_of(MIB)
     assert call(node, name, "run", error)[0] == 500
     for query, body in [("", data), ("", iter([data[:9], data[9:]])), ("bucket", data)]:

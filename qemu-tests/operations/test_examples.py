@@ -301,7 +301,7 @@ PAGES = {
         replace={
             "https://s3.example.org": "http://127.0.0.1:3900",
             "python:3.12-slim": "python.tar",
-            "node:22-slim": "node.tar",
+            "node:26-slim": "node.tar",
         },
         copy=keys_from("key create"),
         files=provide_functions,
