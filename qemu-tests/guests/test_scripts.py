@@ -131,6 +131,7 @@ def test_script_gets_bodies_and_its_bucket_and_survives_an_error(request, host, 
     assert node.get("copy", bucket=name) == data and run(node, name, variable) == "héllo"
     assert not node.alarms()
     wait_for_line(node, name, "/tmp/function.")
+    assert "pthread_getschedparam" not in "\n".join(node.run_json("function", "logs", name))
 
 
 def test_script_is_isolated_and_limited(node):

@@ -6,6 +6,7 @@ use crate::running::Running;
 use manifests::{Isolation, Manifest};
 use protocol::Channel;
 use protocol::channel::MessageError;
+use protocol::functions::Language;
 use protocol::start::{HANG_TIMEOUT_MS, StartupGrants};
 use rustix::fs::{AtFlags, statat};
 use rustix::io::Errno;
@@ -29,6 +30,8 @@ const DISK_THREADS: u32 = 5;
 /// Added to a script's memory limit where RLIMIT_DATA has to enforce it. Unlike a cgroup, that also
 /// counts what an interpreter maps and never touches: 8 MiB for each thread, and room for JIT code.
 const SCRIPT_RESERVED_MB: u64 = 256;
+/// The same for JavaScript: Node.js 26 maps 512 MiB for JIT code.
+const JAVASCRIPT_RESERVED_MB: u64 = SCRIPT_RESERVED_MB + 512;
 
 /// The resources that all processes of a node share when they start. Opened once.
 pub struct Spawner {
@@ -119,7 +122,11 @@ impl Spawner {
             .ok_or_else(|| format!("unknown sandbox profile {:?}", manifest.profile))?;
         // Third-party programs need limits even where the host has no cgroups for the node.
         let fallback = (manifest.on_demand && !cgroup.limits_memory()).then_some(manifest.limits);
-        let reserved_mb = options.tree.map_or(0, |_| SCRIPT_RESERVED_MB);
+        let reserved_mb = match options.tree {
+            None => 0,
+            Some(_) if manifest.name == Language::JavaScript.as_str() => JAVASCRIPT_RESERVED_MB,
+            Some(_) => SCRIPT_RESERVED_MB,
+        };
         let separate = options.isolation != Isolation::ProfileOnly;
         let disks = options.disks();
         sandbox_profiles::spawn(Spawn {
