@@ -29,7 +29,7 @@ impl Certificate {
         let authority = Arc::new(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?);
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone())?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_records::crypto_provider());
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -115,7 +115,7 @@ pub fn execute(
     send(&ours, value, descriptors)?;
     rustix::stdio::dup2_stdin(&theirs)?;
     let (program, name) = (File::open("/proc/self/exe")?, CString::new(stage)?);
-    Ok(nix::unistd::fexecve(program, &[name], &[] as &[&CStr])?)
+    nix::unistd::fexecve(program, &[name], &[] as &[&CStr]).map_err(io::Error::from)
 }
 
 /// Takes what [`execute`] has left on standard input.
@@ -126,7 +126,7 @@ pub fn receive<T: DeserializeOwned>() -> io::Result<(T, Descriptors)> {
 }
 
 fn send(channel: &Channel, value: &impl Serialize, descriptors: &Descriptors) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(value).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(value).map_err(io::Error::other)?;
     channel.send(&bytes, &[], SendFlags::DONTWAIT)?;
     for (name, one) in &descriptors.0 {
         channel.send(name.as_bytes(), &[one.as_fd()], SendFlags::DONTWAIT)?;
@@ -139,7 +139,8 @@ fn read<T: DeserializeOwned>(channel: &Channel) -> io::Result<(T, Descriptors)> 
     let mut packets =
         std::iter::from_fn(|| channel.receive(&mut buffer, RecvFlags::DONTWAIT).ok()?);
     let first = packets.next().ok_or(io::ErrorKind::UnexpectedEof)?;
-    let value = postcard::from_bytes(&first.bytes).map_err(io::Error::other)?;
+    let value =
+        postcard::from_bytes(&first.bytes).map_err(|_| io::Error::other("malformed state"))?;
     let named =
         packets.filter_map(|mut one| String::from_utf8(one.bytes).ok().zip(one.descriptors.pop()));
     Ok((value, Descriptors(named.collect())))

@@ -119,6 +119,6 @@ fn spawn(
 }
 
 fn report(starter: &Channel, outcome: &Outcome) {
-    let bytes = postcard::to_stdvec(outcome).unwrap_or_default();
+    let bytes = postcard::to_vec(outcome).unwrap_or_default();
     let _ = starter.send(&bytes, &[], SendFlags::DONTWAIT);
 }

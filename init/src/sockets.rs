@@ -4,7 +4,7 @@
 //! The kernel reports only sockets of init's own network namespace. The services run in an empty
 //! one, where a socket can reach no other process.
 
-use netlink_packet_core::{
+use netlink_packet_core_09::{
     NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_sock_diag::SockDiagMessage;

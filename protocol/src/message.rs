@@ -279,7 +279,7 @@ mod tests {
         for (depth, is_accepted) in [(DEPTH_MAX + 1, false), (DEPTH_MAX, true)] {
             let nest = |inner: Message, _| message!("test", "({inner})", inner);
             let sent = (0..depth).fold(Message::default(), nest);
-            let bytes = postcard::to_extend(&sent, Vec::new()).unwrap();
+            let bytes = postcard::to_vec(&sent).unwrap();
             let received = postcard::from_bytes::<Message>(&bytes).ok();
             assert_eq!(received, is_accepted.then_some(sent));
         }

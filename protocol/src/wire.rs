@@ -5,6 +5,7 @@
 //! version.
 
 use serde::{Serialize, de::DeserializeOwned};
+use std::convert::Infallible;
 use std::fmt;
 
 /// The largest message, header included, in bytes. The kernel truncates longer packets, and the
@@ -141,15 +142,17 @@ struct Appender<'a>(&'a mut Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Appender<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         if bytes.len() > INITIAL_BYTES {
             // Otherwise the next field would double the buffer, and copy these bytes again.
             self.0.reserve(bytes.len() + INITIAL_BYTES);
@@ -158,7 +161,7 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

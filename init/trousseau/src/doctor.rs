@@ -60,6 +60,6 @@ pub(crate) fn run(data: &Path, json: bool) -> ExitCode {
     text += &format!("Available: {names}\nData directory: {data}\n\n{verdict}\n");
     let fields =
         json!({"can_run": can_run, "data": data, "available": available, "missing": missing});
-    show_output((text, fields), json);
-    u8::from(!can_run).into()
+    let shown = show_output((text, fields), json);
+    if can_run { shown } else { ExitCode::FAILURE }
 }

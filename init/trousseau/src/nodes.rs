@@ -271,7 +271,7 @@ fn announce(options: &Options, nodes: &[Node], first: &Value, is_new: bool) {
         };
         let mut line = first.as_object().cloned().unwrap_or_default();
         line.insert("nodes".into(), nodes.iter().map(fields).collect());
-        print(&format!("{}\n", Value::Object(line)));
+        let _ = print(&format!("{}\n", Value::Object(line)));
         return;
     }
     let (data, count) = (options.data.display(), count(nodes.len(), "node"));
@@ -293,7 +293,7 @@ fn announce(options: &Options, nodes: &[Node], first: &Value, is_new: bool) {
         "\n  access key  {}\n  secret key  {secret}\n\nCheck the cluster with `trousseau status`. Press Ctrl-C to stop all nodes.\n",
         field(first, "access_key"),
     );
-    print(&with_data(&text, &options.data.join("n1")));
+    let _ = print(&with_data(&text, &options.data.join("n1")));
 }
 
 /// Waits for a signal to stop, or for the last node to exit.

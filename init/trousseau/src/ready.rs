@@ -55,7 +55,7 @@ impl Announcement {
             Ok(Response::Complete(0, text)) => match serde_json::from_str(&text) {
                 Ok(key) => {
                     self.request = None;
-                    print(&match options.json {
+                    let _ = print(&match options.json {
                         true => json_report(&options.node, &key),
                         false => text_report(options, &key, self.shows_secret),
                     });

@@ -91,7 +91,7 @@ impl Token {
             parts.concat()
         } else {
             // Encoding into a vector cannot fail.
-            postcard::to_extend(self, vec![SEVERAL_CONTACTS]).unwrap_or_default()
+            postcard::to_vec(&(SEVERAL_CONTACTS, self)).unwrap_or_default()
         };
         bytes.extend_from_slice(&checksum(&bytes));
         URL_SAFE_NO_PAD.encode(bytes)

@@ -153,7 +153,7 @@ impl Lifecycle {
     /// Encodes the document for [`SettingKind::Lifecycle`].
     pub fn to_bytes(&self) -> Vec<u8> {
         // Plain data can always be encoded.
-        let mut document = postcard::to_allocvec(self).unwrap_or_default();
+        let mut document = postcard::to_vec(self).unwrap_or_default();
         if self.has_annex() {
             let rules = self.rules.iter().zip(0_u32..);
             let rules = rules.filter(|(rule, _)| !rule.transitions.is_empty());
@@ -163,7 +163,7 @@ impl Lifecycle {
                     .collect(),
                 minimum_varies: self.minimum_varies,
             };
-            document.extend(postcard::to_allocvec(&annex).unwrap_or_default());
+            document.extend(postcard::to_vec(&annex).unwrap_or_default());
         }
         document
     }
@@ -342,7 +342,7 @@ mod tests {
             minimum_varies: false,
         };
         let plain = lifecycle.to_bytes();
-        assert_eq!(postcard::to_allocvec(&lifecycle.rules), Ok(plain.clone()));
+        assert_eq!(postcard::to_vec(&lifecycle.rules), Ok(plain.clone()));
         assert_eq!(Lifecycle::from_bytes(&plain).as_ref(), Some(&lifecycle));
         assert_eq!(lifecycle.expires("k", 0, &[], 1), Some((2 * DAY_MS, "r1")));
         lifecycle.minimum_varies = true;

@@ -49,7 +49,7 @@ impl SiteLogin {
     pub fn to_setting(&self, existing: &[Group]) -> Vec<u8> {
         let dates = Vec::from_iter(self.groups.iter().map(|name| created_ms(existing, name)));
         // Plain data can always be encoded.
-        let encoded = postcard::to_allocvec(&(self, dates)).unwrap_or_default();
+        let encoded = postcard::to_vec(&(self, dates)).unwrap_or_default();
         [SCHEME, &encoded].concat()
     }
 

@@ -434,11 +434,9 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         }
     }
     let rows: Vec<(Vec<u8>, Vec<u8>)> = store.rows.into_iter().collect();
-    let whole = postcard::to_extend(&rows, vec![0]);
-    let single = rows
-        .iter()
-        .map(|row| postcard::to_extend(&[row][..], vec![0]));
-    let operations = postcard::to_extend(&writes(), vec![1]);
+    let whole = postcard::to_vec(&(0_u8, &rows));
+    let single = rows.iter().map(|row| postcard::to_vec(&(0_u8, &[row][..])));
+    let operations = postcard::to_vec(&(1_u8, writes()));
     let seeds = [whole, operations].into_iter().chain(single);
     seeds.map(Result::unwrap_or_default).collect()
 }

@@ -11,7 +11,7 @@
 
 mod services;
 
-use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{Emitable, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkFlags, LinkMessage};
 use nix::sys::socket::setsockopt;
@@ -165,13 +165,12 @@ fn enable_loopback() -> Outcome {
     link.header.change_mask = LinkFlags::Up;
     let mut header = NetlinkHeader::default();
     header.flags = NLM_F_REQUEST;
-    let mut packet = NetlinkMessage::new(
+    let packet = NetlinkMessage::new(
         header,
         NetlinkPayload::from(RouteNetlinkMessage::SetLink(link)),
     );
-    packet.finalize();
-    let mut bytes = vec![0; packet.buffer_len()];
-    packet.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    packet.emit(&mut bytes)?;
     send(&socket, &bytes, SendFlags::empty())?;
     Ok(())
 }

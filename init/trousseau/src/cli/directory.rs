@@ -15,6 +15,6 @@ pub(super) fn run(command: Command, shared: &SharedOptions) -> Result<ExitCode, 
     let result = command.run(node);
     let (output, is_success) =
         result.map_err(|why| console::report::printable(&why.to_string()))?;
-    show_output(output, shared.json);
-    Ok(u8::from(!is_success).into())
+    let shown = show_output(output, shared.json);
+    Ok(if is_success { shown } else { ExitCode::FAILURE })
 }

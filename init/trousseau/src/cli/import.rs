@@ -113,8 +113,11 @@ impl Options {
             true => serde_json::to_string(&report).map_err(|error| error.to_string())?,
             false => describe(&report, &arguments).join("\n"),
         };
-        print(&format!("{text}\n"));
-        Ok(u8::from(report.problem_count > 0).into())
+        let shown = print(&format!("{text}\n"));
+        Ok(match report.problem_count {
+            0 => shown,
+            _ => ExitCode::FAILURE,
+        })
     }
 }
 

@@ -97,9 +97,9 @@ pub(super) fn run(
         "changes": outcome.changes, "notes": plan.notes, "conflicts": outcome.conflicts,
     });
     let text = with_data(&summary(&plan, &outcome, options.dry_run), &shared.data);
-    show_output((printable(&text), fields), shared.json);
+    let shown = show_output((printable(&text), fields), shared.json);
     match outcome.conflicts.len() {
-        0 => Ok(ExitCode::SUCCESS),
+        0 => Ok(shown),
         conflicts => Err(format!(
             "{} with this cluster's existing data",
             count(conflicts as u64, "conflict")
@@ -227,7 +227,7 @@ impl Sender<'_> {
             }
             let outcome = self.call(&to_batch(batch))?;
             if !self.shared.json {
-                print(&printable(&String::from_iter(
+                let _ = print(&printable(&String::from_iter(
                     outcome.changes.iter().map(|line| format!("{line}\n")),
                 )));
             }

@@ -98,7 +98,7 @@ mod tests {
             })
         };
         for (depth, is_accepted) in [(1, true), (100, false)] {
-            let bytes = postcard::to_stdvec(&(0..depth).fold(None, wrap));
+            let bytes = postcard::to_vec(&(0..depth).fold(None, wrap));
             let decoded = bytes.map(|bytes| postcard::from_bytes::<Option<Reply>>(&bytes).is_ok());
             assert_eq!(decoded, Ok(is_accepted));
         }

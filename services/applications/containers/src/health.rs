@@ -35,7 +35,7 @@ pub(crate) async fn watch(
     report: impl Fn(Result<(), String>),
 ) -> Infallible {
     if !is_enabled(check) {
-        return std::future::pending().await;
+        match std::future::pending::<Infallible>().await {}
     }
     // Clamps durations, because an image can specify arbitrary values.
     let time = |ms: Option<u64>, default| {

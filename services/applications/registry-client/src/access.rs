@@ -109,7 +109,8 @@ impl Access {
         // Only the builder accepts exceptions.
         let mut proxy = Proxy::builder(url.protocol())
             .host(url.host())
-            .port(url.port());
+            .port(url.port())
+            .force_tunnel(true);
         if let Some(user) = url.username() {
             proxy = proxy
                 .username(user)

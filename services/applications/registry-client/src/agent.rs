@@ -31,7 +31,7 @@ pub(crate) fn new(settings: &Settings) -> Result<Agent, Error> {
     };
     let tls = TlsConfig::builder()
         .root_certs(roots)
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .unversioned_rustls_crypto_provider(Arc::new(tls_records::crypto_provider()))
         .build();
     let config = Agent::config_builder()
         .tls_config(tls)

@@ -58,7 +58,8 @@ impl<const BYTES: usize> Slots<BYTES> {
     pub fn write(&self, slot: u64, value: &impl Serialize) -> io::Result<()> {
         let mut bytes = [0; BYTES];
         let (hash, rest) = bytes.split_at_mut(HASH_BYTES);
-        postcard::to_slice(value, rest).map_err(io::Error::other)?;
+        postcard::to_slice(value, rest)
+            .map_err(|_| io::Error::other("the record does not fit its slot"))?;
         hash.copy_from_slice(blake3::hash(rest).as_bytes().split_at(HASH_BYTES).0);
         self.file()?.write_all_at(&bytes, slot * BYTES as u64)
     }

@@ -64,31 +64,30 @@ pub(crate) fn config(host_key: PrivateKey) -> Config {
         rsa(HashAlg::Sha512),
         rsa(HashAlg::Sha256),
     ];
-    Config {
-        // The banner hides the library and its version.
-        server_id: SshId::Standard(Cow::Borrowed("SSH-2.0-Trousseau")),
-        methods: MethodSet::from(&[MethodKind::PublicKey][..]),
-        auth_rejection_time: REJECT_DELAY,
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        keys: vec![host_key],
-        window_size: WINDOW_BYTES,
-        maximum_packet_size: 16 * 1024,
-        channel_buffer_size: 4,
-        event_buffer_size: 4,
-        preferred: Preferred {
-            kex: Cow::Borrowed(KEX),
-            key: Cow::Owned(keys),
-            cipher: Cow::Borrowed(CIPHERS),
-            // These ciphers need no MAC, but the list must not be empty.
-            mac: Cow::Borrowed(&[mac::HMAC_SHA256_ETM]),
-            compression: Cow::Borrowed(&[compression::NONE]),
-            ..Preferred::DEFAULT
-        },
-        max_auth_attempts: 6,
-        inactivity_timeout: Some(IDLE_TIMEOUT),
-        nodelay: true,
-        ..Config::default()
-    }
+    let mut config = Config::default();
+    // The banner hides the library and its version.
+    config.server_id = SshId::Standard(Cow::Borrowed("SSH-2.0-Trousseau"));
+    config.methods = MethodSet::from(&[MethodKind::PublicKey][..]);
+    config.auth_rejection_time = REJECT_DELAY;
+    config.auth_rejection_time_initial = Some(Duration::ZERO);
+    config.keys = vec![host_key];
+    config.window_size = WINDOW_BYTES;
+    config.maximum_packet_size = 16 * 1024;
+    config.channel_buffer_size = 4;
+    config.event_buffer_size = 4;
+    config.preferred = Preferred {
+        kex: Cow::Borrowed(KEX),
+        key: Cow::Owned(keys),
+        cipher: Cow::Borrowed(CIPHERS),
+        // These ciphers need no MAC, but the list must not be empty.
+        mac: Cow::Borrowed(&[mac::HMAC_SHA256_ETM]),
+        compression: Cow::Borrowed(&[compression::NONE]),
+        ..Preferred::DEFAULT
+    };
+    config.max_auth_attempts = 6;
+    config.inactivity_timeout = Some(IDLE_TIMEOUT);
+    config.nodelay = true;
+    config
 }
 
 /// Accepts connections forever. Errors only if the listener fails.

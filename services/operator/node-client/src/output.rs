@@ -3,7 +3,7 @@
 use protocol::text::os_error;
 use serde_json::Value;
 use std::fs::File;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 /// Human-readable text and machine-readable data.
@@ -58,7 +58,7 @@ pub fn notice(text: &str) {
 
 /// Prints a warning or a notice on the standard error.
 pub fn warn(text: &str) {
-    show(1, &format!("trousseau: {}\n", text.trim_end()));
+    notice(&os_error(&format!("trousseau: {}\n", text.trim_end())));
 }
 
 /// Connects the standard input and output to /dev/null.
@@ -69,10 +69,16 @@ pub fn detach() {
     }
 }
 
-/// Prints on the standard output, and ignores a closed pipe.
+/// Prints on the standard output. A closed pipe is no failure, but a full disk is.
 pub fn print(text: &str) -> ExitCode {
-    let _ = std::io::stdout()
+    let mut stdout = std::io::stdout();
+    match stdout
         .write_all(text.as_bytes())
-        .and_then(|()| std::io::stdout().flush());
-    ExitCode::SUCCESS
+        .and_then(|()| stdout.flush())
+    {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Error::Failed(format!("cannot write the output: {error}")).show()
+        }
+        _ => ExitCode::SUCCESS,
+    }
 }

@@ -14,7 +14,7 @@ use challenges::Challenges;
 use command_syntax::{Access, Audience, Parsed, Rejection};
 use console::report::{Answer, CommandError, Report};
 use console::{CallingUser, Console, ReadOnlyConsole};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use protocol::bans::Reason::FailedLogins;
 use protocol::inspect::{OperatorCommand, SIGNED};
 use protocol::message;

@@ -2,7 +2,7 @@
 
 use crate::datagrams::Access;
 use crate::sockets::{self, Dialled, INTERNET_V4, INTERNET_V6};
-use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{Emitable, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use protocol::addresses::is_private_address;
@@ -74,10 +74,9 @@ impl Router {
         let mut header = NetlinkHeader::default();
         header.flags = NLM_F_REQUEST;
         let request = RouteNetlinkMessage::GetRoute(request);
-        let mut message = NetlinkMessage::new(header, NetlinkPayload::from(request));
-        message.finalize();
-        let mut bytes = vec![0; message.buffer_len()];
-        message.serialize(&mut bytes);
+        let message = NetlinkMessage::new(header, NetlinkPayload::from(request));
+        let mut bytes = Vec::new();
+        message.emit(&mut bytes).map_err(|_| Errno::INVAL)?;
         let mut no_descriptors = SendAncillaryBuffer::default();
         let sent = [IoSlice::new(&bytes)];
         sendmsg(&self.0, &sent, &mut no_descriptors, SendFlags::empty())?;

@@ -128,8 +128,8 @@ mod tests {
         assert_eq!(intervals.first(), Some(&(INTERVAL_MIN * 2)));
         assert!(
             intervals
-                .windows(2)
-                .all(|two| two[1] == (two[0] * 2).min(INTERVAL_MAX))
+                .array_windows()
+                .all(|&[earlier, later]| later == (earlier * 2).min(INTERVAL_MAX))
         );
         // If the server was queried at the usual interval, that interval is doubled.
         let (mut server, now) = (self::server(), Instant::now());

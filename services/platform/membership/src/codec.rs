@@ -6,8 +6,9 @@
 
 use crate::identity::NodeId;
 use bytes::{Buf, BufMut};
-use foca::{Codec, Header, Incarnation, Member, Message, PostcardCodec, State};
+use foca::{Codec, Header, Incarnation, Member, Message, State};
 use protocol::cluster::NodeKey;
+use serde::{Serialize, de::DeserializeOwned};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,8 +17,11 @@ use std::rc::Rc;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidMessage {
     /// The message cannot be decoded.
-    #[error("{0}")]
-    Malformed(postcard::Error),
+    #[error("the message is malformed")]
+    Malformed,
+    /// The value does not fit into the rest of the datagram.
+    #[error("the datagram is full")]
+    Full,
     /// The sender in the header is not the node that has authenticated the message, or is not a
     /// member.
     #[error("the sender in the header is not the authenticated one")]
@@ -41,7 +45,10 @@ pub(crate) struct Trust {
 
 /// Gossip with one update, for the member that the update is about. foca's own messages have the
 /// same layout: the header, the number of updates, and the updates.
-pub(crate) fn gossip_with(own: &NodeId, update: &Member<NodeId>) -> postcard::Result<Vec<u8>> {
+pub(crate) fn gossip_with(
+    own: &NodeId,
+    update: &Member<NodeId>,
+) -> Result<Vec<u8>, InvalidMessage> {
     let header = Header {
         src: own.clone(),
         // foca does not reveal its own, and a receiver ignores an outdated one.
@@ -50,9 +57,9 @@ pub(crate) fn gossip_with(own: &NodeId, update: &Member<NodeId>) -> postcard::Re
         message: Message::Gossip,
     };
     let mut message = Vec::new();
-    PostcardCodec.encode_header(&header, &mut message)?;
+    encode(&header, &mut message)?;
     message.put_u16(1);
-    PostcardCodec.encode_member(update, &mut message)?;
+    encode(update, &mut message)?;
     Ok(message)
 }
 
@@ -70,15 +77,11 @@ impl Codec<NodeId> for MembersOnly {
         header: &Header<NodeId>,
         buf: impl BufMut,
     ) -> Result<(), InvalidMessage> {
-        PostcardCodec
-            .encode_header(header, buf)
-            .map_err(InvalidMessage::Malformed)
+        encode(header, buf)
     }
 
     fn decode_header(&mut self, buf: impl Buf) -> Result<Header<NodeId>, InvalidMessage> {
-        let header: Header<NodeId> = PostcardCodec
-            .decode_header(buf)
-            .map_err(InvalidMessage::Malformed)?;
+        let header: Header<NodeId> = decode(buf)?;
         let mut trust = self.trust.borrow_mut();
         let sender = header.src.key;
         if trust.sender != Some(sender) || !trust.members.contains(&sender) {
@@ -96,15 +99,11 @@ impl Codec<NodeId> for MembersOnly {
         member: &Member<NodeId>,
         buf: impl BufMut,
     ) -> Result<(), InvalidMessage> {
-        PostcardCodec
-            .encode_member(member, buf)
-            .map_err(InvalidMessage::Malformed)
+        encode(member, buf)
     }
 
     fn decode_member(&mut self, buf: impl Buf) -> Result<Member<NodeId>, InvalidMessage> {
-        let member: Member<NodeId> = PostcardCodec
-            .decode_member(buf)
-            .map_err(InvalidMessage::Malformed)?;
+        let member: Member<NodeId> = decode(buf)?;
         let trust = self.trust.borrow();
         if trust.members.contains(&member.id().key) {
             return match member.id().is_valid() {
@@ -116,4 +115,22 @@ impl Codec<NodeId> for MembersOnly {
         let (sender, incarnation) = trust.head.clone().ok_or(InvalidMessage::Forged)?;
         Ok(Member::new(sender, incarnation, State::Alive))
     }
+}
+
+/// Appends `value` to `buf`. Writes nothing if it does not fit.
+fn encode(value: &impl Serialize, mut buf: impl BufMut) -> Result<(), InvalidMessage> {
+    let bytes = postcard::to_vec(value).map_err(|_| InvalidMessage::Malformed)?;
+    if bytes.len() > buf.remaining_mut() {
+        return Err(InvalidMessage::Full);
+    }
+    buf.put_slice(&bytes);
+    Ok(())
+}
+
+/// Takes a value from the start of `buf`. foca's buffers are contiguous.
+fn decode<T: DeserializeOwned>(mut buf: impl Buf) -> Result<T, InvalidMessage> {
+    let bytes = buf.chunk();
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(|_| InvalidMessage::Malformed)?;
+    buf.advance(bytes.len() - rest.len());
+    Ok(value)
 }

@@ -109,7 +109,7 @@ fn marker(NodeKey([first, ..]): &NodeKey) -> u8 {
 
 /// The bytes that stand for these identities in a short form.
 fn prefix(from: &NodeId, to: &NodeId) -> Option<Vec<u8>> {
-    let hash = blake3::hash(&postcard::to_allocvec(&(from, to)).ok()?);
+    let hash = blake3::hash(&postcard::to_vec(&(from, to)).ok()?);
     let [a, b, c, d, ..] = *hash.as_bytes();
     Some(vec![marker(&from.key), a, b, c, d])
 }
@@ -118,8 +118,10 @@ fn prefix(from: &NodeId, to: &NodeId) -> Option<Vec<u8>> {
 fn shorten(full: &[u8]) -> Option<(Header<NodeId>, Vec<u8>)> {
     let (header, updates) = postcard::take_from_bytes::<Header<NodeId>>(full).ok()?;
     let kept = (header.src_incarnation, &header.message);
-    let head = postcard::to_extend(&kept, prefix(&header.src, &header.dst)?).ok()?;
-    Some((header, [head.as_slice(), updates].concat()))
+    let mut short = prefix(&header.src, &header.dst)?;
+    postcard::to_extend(&kept, &mut short).ok()?;
+    short.extend_from_slice(updates);
+    Some((header, short))
 }
 
 fn expand(from: &NodeId, to: &NodeId, short: &[u8]) -> Option<Vec<u8>> {
@@ -131,7 +133,7 @@ fn expand(from: &NodeId, to: &NodeId, short: &[u8]) -> Option<Vec<u8>> {
         dst: to.clone(),
         message,
     };
-    Some([postcard::to_allocvec(&header).ok()?.as_slice(), updates].concat())
+    Some([postcard::to_vec(&header).ok()?.as_slice(), updates].concat())
 }
 
 #[cfg(test)]
@@ -154,7 +156,7 @@ mod tests {
         Outgoing {
             to: to.key,
             address: None,
-            message: postcard::to_allocvec(&(header, [0_u8; 2])).unwrap(),
+            message: postcard::to_vec(&(header, [0_u8; 2])).unwrap(),
             transport: Both,
         }
     }

@@ -137,7 +137,7 @@ fn read_slot(file: &OwnedFd, slot: u64) -> Result<Vec<u8>, Errno> {
 
 /// Encodes a slot; `None` if the content does not fit.
 pub(crate) fn encode<R: Record>(sequence: u64, content: &R) -> Option<Vec<u8>> {
-    let content = postcard::to_stdvec(content).ok()?;
+    let content = postcard::to_vec(content).ok()?;
     let length = u32::try_from(content.len()).ok()?.to_le_bytes();
     let sequence = sequence.to_le_bytes();
     let hash = hash::<R>(&sequence, &length, &content);
@@ -157,9 +157,7 @@ pub(crate) fn decode<R: Record>(bytes: &[u8]) -> Option<(u64, R)> {
     if *magic != R::MAGIC || hash::<R>(sequence, length, content) != *found {
         return None;
     }
-    let (content, []) = postcard::take_from_bytes::<R>(content).ok()? else {
-        return None;
-    };
+    let content: R = postcard::from_bytes_exact(content).ok()?;
     content
         .is_valid()
         .then_some((u64::from_le_bytes(*sequence), content))

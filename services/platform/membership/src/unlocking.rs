@@ -67,7 +67,8 @@ pub(crate) struct Report {
 
 impl Message {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, PREFIX.to_vec()).unwrap_or_default()
+        let mut bytes = PREFIX.to_vec();
+        postcard::to_extend(self, &mut bytes).map_or_else(|_| Vec::new(), |()| bytes)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {

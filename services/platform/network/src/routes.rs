@@ -1,11 +1,11 @@
 //! Manages the kernel's interfaces, addresses and routes over a route socket (rtnetlink(7)).
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer,
+    Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer,
     NetlinkHeader, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::address::{
-    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage,
 };
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkLayerType, LinkMessage};
 use netlink_packet_route::neighbour::{
@@ -127,7 +127,7 @@ impl Routes {
         seconds: u32,
     ) -> Result<(), Errno> {
         let mut message = address(index, ip, prefix);
-        let mut lifetime = CacheInfo::default();
+        let mut lifetime = AddressCacheInfo::default();
         lifetime.ifa_valid = seconds;
         lifetime.ifa_preferred = seconds;
         let lifetime = AddressAttribute::CacheInfo(lifetime);
@@ -152,7 +152,7 @@ impl Routes {
         let mut message = default_route(index, family(gateway));
         // Some hosting providers assign a single-host prefix, which puts the gateway outside every
         // local subnet.
-        message.header.flags = RouteFlags::Onlink;
+        message.header.flags = RouteFlags::OnLink;
         let gateway = RouteAttribute::Gateway(RouteAddress::from(gateway));
         message.attributes.push(gateway);
         let flags = NLM_F_CREATE | NLM_F_REPLACE | NLM_F_ACK;
@@ -174,10 +174,9 @@ impl Routes {
         let mut header = NetlinkHeader::default();
         header.flags = NLM_F_REQUEST | flags;
         header.sequence_number = self.sequence;
-        let mut packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
-        packet.finalize();
-        let mut bytes = vec![0; packet.buffer_len()];
-        packet.serialize(&mut bytes);
+        let packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
+        let mut bytes = Vec::new();
+        packet.emit(&mut bytes).map_err(|_| Errno::INVAL)?;
         send(&self.socket, &bytes, SendFlags::empty()).map(|_| ())
     }
 
@@ -246,7 +245,7 @@ fn address(index: u32, ip: IpAddr, prefix: u8) -> AddressMessage {
 
 /// Parses the messages of a packet. Each one starts with its length.
 fn parse_packet(mut packet: &[u8], events: &mut Vec<KernelEvent>) {
-    while let Ok(one) = NetlinkBuffer::new_checked(packet) {
+    while let Ok(one) = NetlinkBuffer::new(packet) {
         let length = one.length() as usize;
         if let Ok(message) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(packet) {
             events.extend(parse_event(message.payload));
@@ -266,8 +265,8 @@ fn parse_event(payload: NetlinkPayload<RouteNetlinkMessage>) -> Option<KernelEve
             _ => None,
         },
         NetlinkPayload::Done(_) => Some(KernelEvent::DumpDone),
-        NetlinkPayload::Error(error) => {
-            match Errno::from_raw_os_error(error.code?.get().abs()) {
+        NetlinkPayload::Error(error) if !error.is_ack() => {
+            match Errno::from_raw_os_error(error.code.abs()) {
                 // The entry to remove or to read does not exist, which is fine.
                 Errno::ADDRNOTAVAIL | Errno::SRCH | Errno::NOENT => None,
                 errno => Some(KernelEvent::Refused(errno)),
@@ -308,7 +307,7 @@ fn parse_neighbour(message: &NeighbourMessage) -> Option<KernelEvent> {
         NeighbourState::None,
         NeighbourState::Incomplete,
         NeighbourState::Failed,
-        NeighbourState::Noarp,
+        NeighbourState::NoArp,
     ];
     if unresolved.contains(&message.header.state) {
         return None;

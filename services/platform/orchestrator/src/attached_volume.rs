@@ -218,8 +218,8 @@ impl AttachedVolume {
 
     /// The channel, while a result is expected on it.
     fn results(&self) -> Option<&Channel> {
-        Some(&self.mounts)
-            .filter(|_| self.stage == Stage::InUse && (self.is_growing() || self.is_flushing))
+        let is_expected = self.stage == Stage::InUse && (self.is_growing() || self.is_flushing);
+        is_expected.then_some(&self.mounts)
     }
 
     /// Abandons the volume without a flush. The caller must already have killed the application.

@@ -29,7 +29,7 @@ impl Certificate {
     }
 
     pub(crate) fn server_config(&self) -> Result<ServerConfig, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_records::crypto_provider());
         let key = PrivatePkcs8KeyDer::from(self.key.clone());
         ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?

@@ -7,7 +7,7 @@
 use crate::Code;
 use crate::calls::{Action, Answer, Credential, Request, State};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, PeerIncompatible, SignatureScheme,
@@ -72,7 +72,7 @@ impl<S: Read + Write, C: FnMut() -> io::Result<S>> Client<C> {
 }
 
 fn handshake<S: Read + Write>(mut stream: S) -> io::Result<StreamOwned<ClientConnection, S>> {
-    let provider = ring::default_provider();
+    let provider = tls_records::crypto_provider();
     let verifier = AnyCertificate(provider.signature_verification_algorithms);
     let config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&rustls::version::TLS13])

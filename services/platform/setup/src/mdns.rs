@@ -4,7 +4,9 @@
 use crate::HTTPS_PORT;
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrIn, sendmsg};
 use simple_dns::rdata::{PTR, RData, SRV, TXT};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, ResourceRecord, TYPE};
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, ParsingOptions, Question, ResourceRecord, TYPE, WritingOptions,
+};
 use std::cell::RefCell;
 use std::io::IoSlice;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -37,7 +39,7 @@ pub fn query() -> Vec<u8> {
 
 /// The host name in a response to [`query`], without `.local`.
 pub fn host_in(response: &[u8]) -> Option<String> {
-    let packet = Packet::parse(response).ok()?;
+    let packet = parse(response).ok()?;
     packet.answers.iter().find_map(|record| {
         let RData::PTR(PTR(instance)) = &record.rdata else {
             return None;
@@ -65,7 +67,7 @@ impl Responder {
 
     /// The query in `datagram`, if it asks for one of the names.
     pub(crate) fn matching_query<'a>(&self, datagram: &'a [u8]) -> Option<Packet<'a>> {
-        let mut packet = Packet::parse(datagram).ok()?;
+        let mut packet = parse(datagram).ok()?;
         packet.questions.retain(|question| {
             let name = question.qname.to_string().to_ascii_lowercase();
             [&self.host, &self.instance, SERVICE, ALL_SERVICES].contains(&name.as_str())
@@ -106,7 +108,8 @@ impl Responder {
             packet.questions.is_empty() || packet.questions.iter().any(answers)
         };
         (packet.answers, packet.additional_records) = records.into_iter().partition(is_answer);
-        packet.build_bytes_vec_compressed().unwrap_or_default()
+        let options = WritingOptions::new().mdns(true).compression(true);
+        packet.build_bytes_vec_with(options).unwrap_or_default()
     }
 }
 
@@ -147,6 +150,11 @@ pub(crate) async fn serve(socket: UdpSocket, host: String, addresses: Rc<RefCell
     }
 }
 
+/// mDNS allows several questions, and uses the top bit of a class as a flag.
+fn parse(datagram: &[u8]) -> simple_dns::Result<Packet<'_>> {
+    Packet::parse_with(datagram, ParsingOptions::new().mdns(true))
+}
+
 /// The responder does not know the prefix lengths, and assumes at least 16 bits.
 fn is_local(peer: Ipv4Addr, own: &[Ipv4Addr]) -> bool {
     let is_near = |own: &Ipv4Addr| (own.to_bits() ^ peer.to_bits()) >> 16 == 0;
@@ -167,4 +175,31 @@ fn send(socket: &UdpSocket, bytes: &[u8], from: Ipv4Addr, to: SocketAddrV4) {
     // Clients repeat their queries.
     let flags = MsgFlags::MSG_DONTWAIT;
     let _ = sendmsg(socket.as_raw_fd(), &parts, &control, flags, Some(&to));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_may_have_several_questions() {
+        let mut query = Packet::new_query(0);
+        for kind in [TYPE::A, TYPE::AAAA] {
+            let name = Name::new_unchecked("box.local");
+            query
+                .questions
+                .push(Question::new(name, kind.into(), CLASS::IN.into(), true));
+        }
+        let query = query
+            .build_bytes_vec_with(WritingOptions::new().mdns(true))
+            .unwrap();
+        assert!(Responder::new("box").matching_query(&query).is_some());
+    }
+
+    #[test]
+    fn announcement_flushes_cached_addresses() {
+        let response = Responder::new("box").response(&[Ipv4Addr::LOCALHOST], None);
+        let records = parse(&response).unwrap().answers;
+        assert!(records.last().unwrap().cache_flush);
+    }
 }

@@ -161,7 +161,7 @@ impl Server {
         // A separate task reads the answer even if the client disconnects. Otherwise the next
         // client would get it.
         let answer = spawn_local(async move {
-            let call = postcard::to_stdvec(&Call { peer, request }).ok()?;
+            let call = postcard::to_vec(&Call { peer, request }).ok()?;
             let init = self.init.lock().await;
             init.send(&call, &[]).await.ok()?;
             postcard::from_bytes(&init.receive().await.ok()??.bytes).ok()

@@ -156,8 +156,9 @@ pub fn answer_call(channel: &mut Option<Channel>, answer: impl FnOnce(Call) -> A
         match channel.receive(&mut ReceiveBuffer::new(), RecvFlags::DONTWAIT) {
             Err(ReceiveError::System(rustix::io::Errno::AGAIN)) => false,
             Ok(Some(packet)) => !postcard::from_bytes(&packet.bytes)
-                .and_then(|call| postcard::to_stdvec(&answer(call)))
-                .is_ok_and(|answer| channel.send(&answer, &[], SendFlags::DONTWAIT).is_ok()),
+                .ok()
+                .and_then(|call| postcard::to_vec(&answer(call)).ok())
+                .is_some_and(|answer| channel.send(&answer, &[], SendFlags::DONTWAIT).is_ok()),
             _ => true,
         }
     });

@@ -34,7 +34,7 @@ fn serve(code: Code) -> SocketAddr {
                 stage: Stage::Joining { problem: None },
                 recovery_key: None,
             });
-            let answer = postcard::to_stdvec(&answer).unwrap();
+            let answer = postcard::to_vec(&answer).unwrap();
             ours.send(&answer, &[]).await.unwrap();
         }
     };

@@ -84,7 +84,7 @@ impl Keys {
     }
 
     fn rotate(old: Option<Self>, now_ms: u64) -> Result<Self, AccountsError> {
-        let key = rsa::RsaPrivateKey::new(&mut KernelRandom, KEY_BITS).map_err(damaged)?;
+        let key = rsa::PrivateKey::new(&mut KernelRandom, KEY_BITS).map_err(damaged)?;
         Ok(Self {
             sealing: old.as_ref().map_or_else(runtime::random, |old| old.sealing),
             newest: key.to_pkcs8_der().map_err(damaged)?.as_bytes().into(),
@@ -104,7 +104,7 @@ impl Service {
         }
         let (mut keys, revision) = self.read_keys().await?;
         if keys.as_ref().is_none_or(|keys| keys.is_due(unix_ms())) {
-            let secret = postcard::to_stdvec(&Keys::rotate(keys, unix_ms())?).map_err(damaged)?;
+            let secret = postcard::to_vec(&Keys::rotate(keys, unix_ms())?).map_err(damaged)?;
             let entry = VaultEntry {
                 name: IDENTITY_KEYS.into(),
                 revision,
@@ -133,7 +133,7 @@ impl Service {
         let VaultSecret::Plain(secret) = &entry.secret else {
             return Err(damaged("it is encrypted"));
         };
-        let keys = postcard::from_bytes(secret).map_err(damaged)?;
+        let keys = postcard::from_bytes(secret).map_err(|_| damaged("it is malformed"))?;
         Ok((Some(keys), entry.revision))
     }
 }

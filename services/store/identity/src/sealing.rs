@@ -28,7 +28,7 @@ impl SealingKey {
     /// The value and its expiry, in base64url.
     pub(crate) fn seal(&self, purpose: Purpose, value: &impl Serialize, expires_ms: u64) -> String {
         // Neither step fails for plain structs, and an empty result would never open.
-        let msg = &postcard::to_stdvec(&(value, expires_ms)).unwrap_or_default();
+        let msg = &postcard::to_vec(&(value, expires_ms)).unwrap_or_default();
         let (nonce, aad) = (runtime::random::<NONCE_BYTES>(), &[purpose as u8]);
         let sealed = self.0.encrypt(&nonce.into(), Payload { msg, aad });
         base64url::encode([&nonce[..], &sealed.unwrap_or_default()].concat())

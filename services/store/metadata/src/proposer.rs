@@ -348,8 +348,7 @@ impl Proposer {
         if group.is_alone() {
             return Ok(self.propose_locally(group, change).await?);
         }
-        let bytes =
-            postcard::to_allocvec(&change).map_err(|_| refused("cannot encode the change"))?;
+        let bytes = postcard::to_vec(&change).map_err(|_| refused("cannot encode the change"))?;
         let call = PeersCall::Propose {
             shard: group.number(),
             change: bytes,

@@ -72,7 +72,7 @@ impl Visit for Read {
                 *meaning,
                 "{name}: decodes differently"
             );
-            let again = postcard::to_allocvec(&message).unwrap();
+            let again = postcard::to_vec(&message).unwrap();
             assert_eq!(again, bytes, "{name}: encodes differently: {meaning}");
             self.checked += 1;
         }
@@ -91,7 +91,7 @@ impl Visit for Record {
             idle += 1;
             if values.had_new_variant() {
                 idle = 0;
-                let bytes = hex::encode(postcard::to_allocvec(&message).unwrap());
+                let bytes = hex::encode(postcard::to_vec(&message).unwrap());
                 writeln!(self.0, "{name}\t{bytes}\t{message:?}").unwrap();
             }
         }

@@ -3,7 +3,7 @@
 use crate::receivers::MailRelay;
 use crate::starttls::{self, Upgraded};
 use lettre::message::Mailbox;
-use lettre::message::header::{ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::extension::ClientId;
@@ -50,7 +50,7 @@ pub(crate) async fn send(
     Ok(())
 }
 
-/// Builds the mail. lettre adds the date, and encodes and folds the headers.
+/// Builds the mail. lettre adds the date and the MIME version, and encodes and folds the headers.
 fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, String> {
     // Tells recipients not to answer with an out-of-office reply (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
@@ -60,7 +60,6 @@ fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, Stri
         // Mail clients decode words that begin with `=?` (RFC 2047), possibly into a line feed.
         .subject(subject.replace("=?", "= ?"))
         .raw_header(HeaderValue::new(automatic, "auto-generated".into()))
-        .header(MIME_VERSION_1_0)
         .header(ContentType::TEXT_PLAIN);
     for to in &relay.to {
         message = message.to(Mailbox::new(None, to.clone()));

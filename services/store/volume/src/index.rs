@@ -5,6 +5,7 @@ use crate::patch::{self, CHUNK_BLOCKS};
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 
 /// An immutable object with blocks of any chunks: the number of a record, or of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -221,7 +222,7 @@ impl Index {
         &mut self,
         is_whole: bool,
         page_overlays: usize,
-    ) -> Result<Vec<Vec<u8>>, postcard::Error> {
+    ) -> Result<Vec<Vec<u8>>, postcard::SerializerError<Infallible, Infallible>> {
         let mut chunks = std::mem::take(&mut self.unsaved);
         let groups = chunks.iter().map(|chunk| chunk / u64::BITS);
         let mut existing = groups
@@ -241,7 +242,7 @@ impl Index {
         };
         let (mut entries, mut pages) = (chunks.into_iter().map(entry), Vec::new());
         while pages.is_empty() || entries.len() > 0 {
-            pages.push(postcard::to_stdvec(&Page {
+            pages.push(postcard::to_vec(&Page {
                 existing: std::mem::take(&mut existing),
                 overlays: entries.by_ref().take(page_overlays).collect(),
             })?);

@@ -33,10 +33,9 @@ pub(crate) struct Patch {
 impl Patch {
     /// Sets `count` blocks starting at `first` to `bytes`. Missing bytes are zeros.
     pub(crate) fn new(first: usize, count: usize, bytes: &[u8]) -> Self {
-        Self::of_blocks(
-            mask(first, count),
-            (first as u8..).zip(bytes.chunks_exact(BLOCK_BYTES)),
-        )
+        let (blocks, _) = bytes.as_chunks::<BLOCK_BYTES>();
+        let blocks = blocks.iter().map(|block| block.as_slice());
+        Self::of_blocks(mask(first, count), (first as u8..).zip(blocks))
     }
 
     /// Sets the blocks in the mask `changed` to these numbered `blocks`, or else to zeros.
@@ -77,7 +76,7 @@ impl Patch {
 
     /// Applies the patch to `bytes`, which begin at the chunk's block `first`.
     pub(crate) fn apply(&self, first: usize, bytes: &mut [u8]) {
-        for (at, target) in (first as u8..).zip(bytes.chunks_exact_mut(BLOCK_BYTES)) {
+        for (at, target) in (first as u8..).zip(bytes.as_chunks_mut::<BLOCK_BYTES>().0) {
             if self.changed >> at & 1 == 1 {
                 target.copy_from_slice(self.blocks.get(&at).map_or(&ZEROS, |block| block));
             }

@@ -143,7 +143,7 @@ async fn save(bucket: &Bucket, deployment: &Deployment) -> Result<(), Error> {
 pub(crate) async fn take_on_schedule(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
     let interval_ms = settings.spec.snapshot_interval_ms;
     if interval_ms == 0 {
-        return std::future::pending().await;
+        match std::future::pending::<Infallible>().await {}
     }
     let check = async || {
         let all = list(bucket).await?;

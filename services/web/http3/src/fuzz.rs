@@ -66,7 +66,7 @@ pub(crate) fn filtered(bytes: &[u8], is_unidirectional: bool) -> Result<Vec<Byte
 
 /// The first datagrams of a client whose ClientHello needs two, as a browser's does.
 pub(crate) fn first_datagrams(host: &str) -> Vec<BytesMut> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_records::crypto_provider());
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -35,7 +35,7 @@ impl ResolvesServerCert for LastName {
 impl NameReader {
     pub(crate) fn new() -> io::Result<Self> {
         let last_name = Arc::new(LastName::default());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_records::crypto_provider());
         let mut tls = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?

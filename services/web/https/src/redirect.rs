@@ -92,7 +92,8 @@ fn location<B>(request: &Request<B>, ports: Listeners) -> Option<HeaderValue> {
         port if is_direct && port != HTTPS_PORT => format!(":{port}"),
         _ => String::new(),
     };
-    HeaderValue::from_str(&format!("https://{host}{port}{path}")).ok()
+    // The path may be UTF-8, which `from_str` refuses.
+    HeaderValue::from_bytes(format!("https://{host}{port}{path}").as_bytes()).ok()
 }
 
 fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
@@ -113,11 +114,12 @@ mod tests {
         let check = |host: &str, path: &str, (http, https), expected: Option<&str>| {
             let request = Request::get(path).header(HOST, host).body(()).unwrap();
             let found = location(&request, Listeners { http, https });
-            let found = found.as_ref().map(|found| found.to_str().unwrap());
-            assert_eq!(found, expected);
+            let found = found.as_ref().map(HeaderValue::as_bytes);
+            assert_eq!(found, expected.map(str::as_bytes));
         };
         let usual = (80, 443);
         check("a.org", "/x?y=1", usual, Some("https://a.org/x?y=1"));
+        check("a.org", "/été", usual, Some("https://a.org/été"));
         check("a.org:80", "/", usual, Some("https://a.org/"));
         check(
             "[2001:db8::1]:80",

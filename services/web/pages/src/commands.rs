@@ -2,7 +2,7 @@
 
 use crate::{TEXT, with_body};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};

@@ -8,7 +8,7 @@ use protocol::certificates::{
 use runtime::Link;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::crypto::ring::{Ticketer, cipher_suite, default_provider};
+use rustls::crypto::ring::{Ticketer, cipher_suite};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, ProducesTickets};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -122,7 +122,7 @@ impl Configs {
                 cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
                 cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
             ],
-            ..default_provider()
+            ..tls_records::crypto_provider()
         };
         Self {
             certificates,

@@ -238,7 +238,11 @@ impl Server {
         let link = match &*current {
             Some(link) => link.clone(),
             None => {
-                while LINKS.load(Ordering::Relaxed) >= LINKS_MAX && Self::close_oldest_link() {}
+                while LINKS.load(Ordering::Relaxed) >= LINKS_MAX {
+                    if !Self::close_oldest_link() {
+                        break;
+                    }
+                }
                 let channel = bus.open(&self.site.service, Port::NAME).await?;
                 current.insert(Rc::new(PortLink::new(channel))).clone()
             }

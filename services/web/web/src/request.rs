@@ -452,7 +452,7 @@ impl<'a> WebRequest<'a> {
 pub(crate) fn redirect(target: &RedirectResponse) -> Response {
     let status = StatusCode::from_u16(target.code).unwrap_or(StatusCode::FOUND);
     let mut response = response::empty(status);
-    if let Ok(location) = HeaderValue::from_str(&target.location) {
+    if let Ok(location) = HeaderValue::from_bytes(target.location.as_bytes()) {
         response.headers_mut().insert(LOCATION, location);
     }
     response

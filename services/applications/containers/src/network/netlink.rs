@@ -1,6 +1,8 @@
 //! Creates interfaces, addresses and routes (rtnetlink(7)).
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
@@ -52,7 +54,7 @@ impl Netlink {
             .push(LinkAttribute::NetNsFd(namespace.as_raw_fd()));
         own.attributes.push(LinkAttribute::LinkInfo(vec![
             LinkInfo::Kind(InfoKind::Veth),
-            LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
+            LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)])),
         ]));
         self.request(RouteNetlinkMessage::NewLink(own))
     }
@@ -71,7 +73,7 @@ impl Netlink {
         (header.family, header.index, header.prefix_len) = (family(ip), index, prefix_bits);
         address.attributes = vec![
             AddressAttribute::Local(ip),
-            AddressAttribute::Flags(AddressFlags::Noprefixroute | AddressFlags::Nodad),
+            AddressAttribute::Flags(AddressFlags::NoPrefixRoute | AddressFlags::NoDad),
         ];
         self.request(RouteNetlinkMessage::NewAddress(address))
     }
@@ -100,14 +102,14 @@ impl Netlink {
     fn request(&self, message: RouteNetlinkMessage) -> io::Result<()> {
         let mut packet = NetlinkMessage::from(message);
         packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE;
-        packet.finalize();
-        let (mut request, mut response) = (vec![0; packet.buffer_len()], [0; 1_024]);
-        packet.serialize(&mut request);
+        let (mut request, mut response) = (Vec::new(), [0; 1_024]);
+        packet.emit(&mut request).map_err(io::Error::other)?;
         rustix::io::write(&self.0, &request)?;
         rustix::io::read(&self.0, &mut response)?;
-        let response = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&response);
+        let response = NetlinkMessage::<RouteNetlinkMessage>::deserialize(response);
         match response.map(|message| message.payload) {
-            Ok(NetlinkPayload::Error(error)) => error.code.map_or(Ok(()), |_| Err(error.to_io())),
+            Ok(NetlinkPayload::Error(error)) if error.is_ack() => Ok(()),
+            Ok(NetlinkPayload::Error(error)) => Err(error.to_io()),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     }

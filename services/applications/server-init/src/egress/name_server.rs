@@ -60,6 +60,7 @@ impl<'a> Query<'a> {
             opt_codes: Vec::new(),
             udp_packet_size: DATAGRAM_BYTES as u16,
             version: 0,
+            flags: 0,
         });
         Some(Self {
             response,

@@ -8,7 +8,7 @@ use protocol::cluster::NodeKey;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
-use rustls::crypto::ring::{default_provider, kx_group::X25519, sign::any_eddsa_type};
+use rustls::crypto::ring::{kx_group::X25519, sign::any_eddsa_type};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
@@ -52,7 +52,7 @@ impl Identity {
         let provider = Arc::new(CryptoProvider {
             cipher_suites: vec![TLS13_AES_128_GCM_SHA256],
             kx_groups: vec![X25519],
-            ..default_provider()
+            ..tls_records::crypto_provider()
         });
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
@@ -117,7 +117,7 @@ fn verify(
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, TlsError> {
     let key = SubjectPublicKeyInfoDer::from(certificate.as_ref());
-    let algorithms = &default_provider().signature_verification_algorithms;
+    let algorithms = &tls_records::crypto_provider().signature_verification_algorithms;
     verify_tls13_signature_with_raw_key(message, &key, signed, algorithms)
 }
 

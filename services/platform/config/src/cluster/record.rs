@@ -81,7 +81,7 @@ impl Record {
         let envelope = Envelope::seal(signer, &self.recipients, texts.as_bytes());
         let envelope = envelope.ok_or(Error::TooLarge)?;
         loop {
-            let content = postcard::to_stdvec(&(packed_text::pack(&self), &envelope));
+            let content = postcard::to_vec(&(packed_text::pack(&self), &envelope));
             let (header, bytes) = (
                 self.header,
                 signer.sign(ENTRY, &content.map_err(Error::system)?),

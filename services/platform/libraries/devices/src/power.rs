@@ -71,8 +71,8 @@ fn has_press(events: &[u8]) -> bool {
     let [code_low, code_high] = KEY_POWER.to_ne_bytes();
     let [a, b, c, d] = 1_i32.to_ne_bytes();
     let press = [type_low, type_high, code_low, code_high, a, b, c, d];
-    let mut all = events.chunks_exact(EVENT_BYTES);
-    all.any(|event| event.ends_with(&press))
+    let (all, _) = events.as_chunks::<EVENT_BYTES>();
+    all.iter().any(|event| event.ends_with(&press))
 }
 
 #[cfg(test)]

@@ -234,8 +234,8 @@ fn is_in_use(disk: &Path, mounts: &Mounts) -> bool {
 /// The model in the SCSI page "ATA Information". The attribute `model` has only 16 characters.
 fn ata_model(page: &[u8]) -> Option<String> {
     const IDENTIFY: usize = 60;
-    let words = page.get(IDENTIFY + 54..IDENTIFY + 94)?.chunks_exact(2);
-    let swapped: Vec<u8> = words.flat_map(|word| word.iter().rev()).copied().collect();
+    let (words, _) = page.get(IDENTIFY + 54..IDENTIFY + 94)?.as_chunks();
+    let swapped: Vec<u8> = words.iter().flat_map(|&[low, high]| [high, low]).collect();
     printable_bytes(&swapped)
 }
 

@@ -98,10 +98,10 @@ pub fn mark_unfinished(partition: &File) -> Result<(), std::io::Error> {
 
 fn pieces() -> impl Iterator<Item = (u64, &'static [u8])> {
     let entries = TEMPLATE.get(4..).unwrap_or_default();
-    entries.chunks_exact(4 + PIECE_BYTES).map(|entry| {
-        let (number, piece) = entry.split_at(4);
-        let number = number.try_into().map_or(0, u32::from_le_bytes);
-        (u64::from(number) * PIECE_BYTES as u64, piece)
+    let (entries, _) = entries.as_chunks::<{ 4 + PIECE_BYTES }>();
+    entries.iter().map(|[a, b, c, d, piece @ ..]| {
+        let number = u32::from_le_bytes([*a, *b, *c, *d]);
+        (u64::from(number) * PIECE_BYTES as u64, piece.as_slice())
     })
 }
 

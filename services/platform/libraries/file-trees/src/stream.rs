@@ -43,7 +43,7 @@ pub fn encode_without(
     };
     let mut previous = OsString::new();
     walk(root, owners, excluded, |entry, file| {
-        let frame = postcard::to_allocvec(&entry).map_err(Error::other)?;
+        let frame = postcard::to_vec(&entry).map_err(Error::other)?;
         add_frame(&frame, is_boundary(previous.as_ref(), entry.path.as_ref()))?;
         previous = entry.path;
         let Some(file) = file else { return Ok(()) };
@@ -58,7 +58,8 @@ pub fn encode_without(
 pub fn decode(mut stream: impl Read, root: &Path, owners: Owners) -> Result<()> {
     let mut writer = Writer::new(root, owners);
     while let Some(frame) = read_frame(&mut stream)? {
-        let entry: Entry = postcard::from_bytes(&frame).map_err(Error::other)?;
+        let entry: Entry = postcard::from_bytes(&frame)
+            .map_err(|_| Error::other("an entry of the stream is malformed"))?;
         let chunks = std::iter::from_fn(|| read_frame(&mut stream).transpose());
         writer.add(&entry, |file| fill(file, chunks))?;
     }

@@ -1,7 +1,7 @@
 //! Resolves a `.local` name with a one-shot multicast DNS query over IPv4 (RFC 6762, 5.1).
 
 use simple_dns::rdata::RData;
-use simple_dns::{CLASS, Name, Packet, Question, TYPE};
+use simple_dns::{CLASS, Name, Packet, ParsingOptions, Question, TYPE};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
@@ -32,7 +32,8 @@ pub(crate) fn resolve(host: &str) -> Option<Vec<IpAddr>> {
 }
 
 fn addresses_in(response: &[u8], host: &str) -> Option<Vec<IpAddr>> {
-    let records = Packet::parse(response).ok()?.answers.into_iter();
+    let packet = Packet::parse_with(response, ParsingOptions::new().mdns(true));
+    let records = packet.ok()?.answers.into_iter();
     let own = records.filter(|record| record.name.to_string().eq_ignore_ascii_case(host));
     let found = Vec::from_iter(own.filter_map(|record| match record.rdata {
         RData::A(a) => Some(Ipv4Addr::from(a.address).into()),

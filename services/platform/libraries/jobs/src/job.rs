@@ -72,7 +72,7 @@ fn request(init: &Channel, manifest: &Manifest, grants: Grants<'_>) -> io::Resul
     };
     let mut descriptors = vec![theirs.as_fd()];
     descriptors.extend(named.map(|(_, one)| *one).chain(grants.directory));
-    let bytes = postcard::to_stdvec(&request).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(&request).map_err(io::Error::other)?;
     init.send(&bytes, &descriptors, SendFlags::empty())?;
     Ok(ours)
 }

@@ -89,7 +89,7 @@ fn send(
     message: &impl Serialize,
     descriptor: Option<OwnedFd>,
 ) -> io::Result<()> {
-    let bytes = postcard::to_stdvec(message).map_err(io::Error::other)?;
+    let bytes = postcard::to_vec(message).map_err(io::Error::other)?;
     let descriptor = descriptor.as_ref().map(AsFd::as_fd);
     Ok(channel.send(&bytes, descriptor.as_slice(), SendFlags::DONTWAIT)?)
 }
@@ -99,6 +99,7 @@ pub(crate) fn receive<M: DeserializeOwned>(channel: &Channel) -> io::Result<(M, 
     let mut packet = packet
         .map_err(io::Error::other)?
         .ok_or(io::ErrorKind::UnexpectedEof)?;
-    let message = postcard::from_bytes(&packet.bytes).map_err(io::Error::other)?;
+    let message =
+        postcard::from_bytes(&packet.bytes).map_err(|_| io::Error::other("malformed message"))?;
     Ok((message, packet.descriptors.pop()))
 }

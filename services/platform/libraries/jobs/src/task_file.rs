@@ -24,7 +24,7 @@ impl TaskFile {
 
     /// Replaces the value, in one system call. The old one can have secrets, so none of it stays.
     pub fn write(&self, value: &impl Serialize) -> Result<(), Error> {
-        let bytes = postcard::to_stdvec(value).map_err(|_| Error::Malformed)?;
+        let bytes = postcard::to_vec(value).map_err(|_| Error::Malformed)?;
         let length = (bytes.len() as u64).to_le_bytes();
         let mut content = [&length[..], &bytes].concat();
         content.resize(

@@ -85,7 +85,7 @@ mod tests {
         assert!(file.uses_host_names() && file.ssh.has_keys());
         let mut node = NodeConfig::defaults(Platform::Appliance).overridden_by(file);
         node.s3.listen = Some("[fe80::1%2]:80".parse().unwrap());
-        let message = postcard::to_stdvec(&node).unwrap();
+        let message = postcard::to_vec(&node).unwrap();
         assert_eq!(postcard::from_bytes(&message), Ok(node));
     }
 }

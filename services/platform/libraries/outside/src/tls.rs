@@ -28,7 +28,7 @@ impl Tls {
                 runtime::error!("authorities: skipped certificate {}: {why}", at + 1);
             }
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_records::crypto_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -19,7 +19,17 @@ pub use kernel::{KernelTlsError, enable_kernel_tls};
 pub use record::{Error, Opened, Opener, PLAIN_BYTES_MAX, Sealer};
 
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
+use rustls::crypto::CryptoProvider;
 use rustls::{ConnectionTrafficSecrets, ExtractedSecrets};
+
+/// The algorithms of all TLS connections. The handshake runs on `ring`, like the records here.
+#[expect(
+    deprecated,
+    reason = "rustls deprecates it only because ring has no post-quantum key exchange"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// The keys of a session after its handshake. `None` for a cipher that `rustls` does not currently
 /// support.

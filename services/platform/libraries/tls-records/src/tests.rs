@@ -11,7 +11,7 @@ use crate::{Error, Opened, Opener, PLAIN_BYTES_MAX, Sealer, session_keys};
 use proptest::prelude::*;
 use protocol::tls::{Cipher, RecordKeys, SessionKeys, TlsVersion};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{ALL_CIPHER_SUITES, default_provider};
+use rustls::crypto::ring::ALL_CIPHER_SUITES;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{
     ClientConfig, ClientConnection, Connection, ProtocolVersion, RootCertStore, ServerConfig,
@@ -24,7 +24,7 @@ use std::sync::Arc;
 fn session(suite: SupportedCipherSuite) -> (SessionKeys, Connection) {
     let provider = Arc::new(CryptoProvider {
         cipher_suites: vec![suite],
-        ..default_provider()
+        ..crate::crypto_provider()
     });
     let signed = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap();
     let certificate = signed.cert.der().clone();

@@ -180,7 +180,7 @@ impl<D: Disk> Chain<'_, D> {
         } = self.commit;
         let name = self.commit.replicas.name(node);
         let order = self.order.get_or_init(|| self.depart()).await;
-        let Some(&[forwarder, _]) = order.windows(2).find(|hop| hop.ends_with(&[node])) else {
+        let Some(&[forwarder, _]) = order.array_windows().find(|[_, next]| *next == node) else {
             if order.len() < 2 {
                 self.room.take();
             }

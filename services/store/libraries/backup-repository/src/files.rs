@@ -391,14 +391,10 @@ pub(crate) fn id_of_name(name: &str) -> Id {
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    postcard::to_allocvec(value).map_err(with_context("cannot encode backup data"))
+    postcard::to_vec(value).map_err(with_context("cannot encode backup data"))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Ok(value),
-        _ => Err(Failure(
-            "unknown format; a newer release may be required".into(),
-        )),
-    }
+    postcard::from_bytes_exact(bytes)
+        .map_err(|_| Failure("unknown format; a newer release may be required".into()))
 }

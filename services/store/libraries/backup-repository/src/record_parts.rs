@@ -7,7 +7,8 @@ use crate::records::{Backup, Scope};
 use crate::repository::Repository;
 use crate::secret::Id;
 use crate::{Failure, Result, with_context};
-use postcard::ser_flavors::{Flavor, Size};
+use postcard::SerializerError;
+use postcard::ser_flavors::Flavor;
 use protocol::metadata::VaultEntry;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,7 @@ struct Head {
 
 /// Completes a backup: writes everything that was added, then its record.
 pub(crate) fn commit(repository: &mut Repository, name: &str, backup: &Backup) -> Result<()> {
-    let bytes = postcard::serialize_with_flavor(&backup.record(), Size::default());
+    let bytes = postcard::serialized_size(&backup.record());
     if bytes.map_err(with_context("cannot encode backup data"))? <= WHOLE_BYTES_MAX {
         return repository.commit(name, &backup.record());
     }
@@ -145,18 +146,17 @@ fn split(repository: &mut Repository, value: &impl Serialize) -> Result<Vec<Id>>
         let id = repository.id_of(&[byte]);
         u64::from_le_bytes(id.first_chunk().copied().unwrap_or_default())
     });
-    let mut splitter = Splitter {
+    let splitter = Splitter {
         summands: summands.collect(),
         repository,
         hash: 0,
         open: Vec::new(),
         ids: Vec::new(),
-        failure: None,
     };
-    let encoded = postcard::serialize_with_flavor(value, &mut splitter);
-    splitter.failure.map_or(Ok(()), Err)?;
-    encoded.map_err(with_context("cannot encode backup data"))?;
-    Ok(splitter.ids)
+    postcard::serialize_with_flavor(value, splitter).map_err(|error| match error {
+        SerializerError::PushError(failure) | SerializerError::FinalizeError(failure) => failure,
+        error => with_context("cannot encode backup data")(error),
+    })
 }
 
 /// Content-defined chunking with a gear hash: a boundary depends on the 64 bytes before it, so an
@@ -168,27 +168,24 @@ struct Splitter<'a> {
     hash: u64,
     open: Vec<u8>,
     ids: Vec<Id>,
-    /// Why a part was not stored. The encoder's errors cannot carry it.
-    failure: Option<Failure>,
 }
 
 impl Splitter<'_> {
-    fn store_part(&mut self) -> postcard::Result<()> {
+    fn store_part(&mut self) -> Result<()> {
         let id = self.repository.id_of(&self.open);
-        if let Err(failure) = self.repository.add_verified(id, &self.open) {
-            self.failure = Some(failure);
-            return Err(postcard::Error::SerializeBufferFull);
-        }
+        self.repository.add_verified(id, &self.open)?;
         self.ids.push(id);
         self.open.clear();
         Ok(())
     }
 }
 
-impl Flavor for &mut Splitter<'_> {
-    type Output = ();
+impl Flavor for Splitter<'_> {
+    type Output = Vec<Id>;
+    type PushError = Failure;
+    type FinalizeError = Failure;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<()> {
         let is_boundary = self.hash.leading_zeros() >= BOUNDARY_BITS;
         if self.open.len() >= PART_BYTES_MAX || is_boundary && self.open.len() >= PART_BYTES_MIN {
             self.store_part()?;
@@ -199,7 +196,8 @@ impl Flavor for &mut Splitter<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
-        self.store_part()
+    fn finalize(mut self) -> Result<Vec<Id>> {
+        self.store_part()?;
+        Ok(self.ids)
     }
 }

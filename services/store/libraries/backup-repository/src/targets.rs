@@ -37,7 +37,7 @@ impl Target {
         let hash = blake3::hash(address.as_bytes()).to_hex();
         let file = data.join(FOLDER).join(hash.get(..32).unwrap_or_default());
         let remembered = match fs::read_to_string(&file) {
-            Ok(text) => Some(text).filter(|_| !is_new),
+            Ok(text) => (!is_new).then_some(text),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(with_context(file.display())(error)),
         };

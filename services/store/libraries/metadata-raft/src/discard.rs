@@ -6,6 +6,7 @@
 use super::Consensus;
 use super::gate::PromiseState;
 use super::group::{Group, PROPOSE_TIMEOUT, raft_error};
+use super::messages::AppendResponse;
 use super::queue::{Record, Write};
 use super::tables::{BLOB_BYTES_MIN, bookkeeping_key};
 use super::types::{Types, Vote};
@@ -13,7 +14,7 @@ use super::{encoding, snapshot};
 use crate::Error;
 use fjall::AbstractTree;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
 /// Differs from the offset of every [`Layer`](super::overlay::Layer).
@@ -157,16 +158,16 @@ impl Group {
     pub(super) async fn reject_entries(
         &self,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, Error> {
+    ) -> Result<AppendResponse, Error> {
         match self.accept_leader(request.vote).await? {
-            outdated @ AppendEntriesResponse::HigherVote(_) => Ok(outdated),
-            _ if request.prev_log_id.is_some() => Ok(AppendEntriesResponse::Conflict),
+            outdated @ AppendResponse::HigherVote(_) => Ok(outdated),
+            _ if request.prev_log_id.is_some() => Ok(AppendResponse::Conflict),
             heartbeat if request.entries.is_empty() => Ok(heartbeat),
             _ => Err(raft_error("this replica needs a snapshot")),
         }
     }
 
-    async fn accept_leader(&self, vote: Vote) -> Result<AppendEntriesResponse<Types>, Error> {
+    async fn accept_leader(&self, vote: Vote) -> Result<AppendResponse, Error> {
         if !vote.committed {
             return Err(raft_error("the sender is not a leader"));
         }
@@ -176,9 +177,7 @@ impl Group {
             entries: Vec::new(),
             leader_commit: None,
         };
-        self.raft
-            .append_entries(heartbeat)
-            .await
-            .map_err(raft_error)
+        let result = self.raft.append_entries(heartbeat).await;
+        Ok(result.map_err(raft_error)?.into())
     }
 }

@@ -22,10 +22,7 @@ pub(crate) fn encode_to_vec(row: &impl Serialize) -> Result<Vec<u8>, Error> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, Error> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((row, [])) => Ok(row),
-        _ => Err(Error::Damaged(what)),
-    }
+    postcard::from_bytes_exact(bytes).map_err(|_| Error::Damaged(what))
 }
 
 /// Reads and decodes a row of a keyspace.

@@ -6,7 +6,7 @@
 //!   it rejoins as a new member, and rejects any leader from before the removal.
 //! - After startup it does not vote for one lease period, unless the leader itself transfers its
 //!   leadership. A leader may still answer reads under a lease that this node confirmed before it
-//!   restarted. openraft keeps leases only in memory, so this node no longer knows of that lease.
+//!   restarted. Leases are kept only in memory, so this node no longer knows of that lease.
 //! - In the same way, it does not vote while a read lease that it has granted is valid.
 
 use super::types::{LogId, Vote};
@@ -128,7 +128,7 @@ impl Gate {
     /// Like [`Self::admit`], for a candidate that the current leader has not asked to take over.
     pub(crate) async fn admit_candidate(&self, vote: &Vote) -> Result<(), Error> {
         self.admit(vote).await?;
-        match Instant::now() < self.votes_from.get() {
+        match self.may_have_lease() {
             true => refuse("a lease that this node has supported or granted may still be valid"),
             false => Ok(()),
         }
@@ -147,9 +147,14 @@ impl Gate {
         self.votes_from.set(self.votes_from.get().max(until));
     }
 
-    /// Waits until this node itself may stand for election.
-    pub(crate) async fn wait_for_old_leases(&self) {
-        tokio::time::sleep_until(self.votes_from.get()).await;
+    /// Whether a lease that this node has supported or granted may still be valid.
+    pub(crate) fn may_have_lease(&self) -> bool {
+        Instant::now() < self.votes_from.get()
+    }
+
+    /// Whether this node has all its promises, and is not rejoining.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.promise_state() == PromiseState::Intact && self.min_vote.get().is_none()
     }
 }
 

@@ -190,9 +190,8 @@ impl Group {
     pub(super) async fn lead_alone(&self) -> Result<(), Error> {
         let raft = &self.raft;
         self.gate.set(PromiseState::Intact);
-        raft.runtime_config().elect(true);
         if !raft.is_leader() {
-            raft.trigger().elect(true).await.map_err(raft_error)?;
+            self.elect_without_pre_vote().await?;
         }
         let wait = raft.wait(Some(LONE_ELECTION_TIMEOUT));
         let ready = wait.metrics(
@@ -203,11 +202,13 @@ impl Group {
             "this node is the leader and has applied its log",
         );
         ready.await.map_err(raft_error)?;
-        // No other node needs heartbeats or can be elected, and the ticks alone would cost 0.3% of
-        // a core.
-        raft.runtime_config().tick(false);
         self.alone.set(true);
         Ok(())
+    }
+
+    /// Starts an election at once, whatever leases this node knows of. Only for a lone voter.
+    pub(super) async fn elect_without_pre_vote(&self) -> Result<(), Error> {
+        self.raft.trigger().elect(false).await.map_err(raft_error)
     }
 
     /// Returns openraft's metrics as text.
@@ -451,9 +452,10 @@ fn config(number: u16) -> Result<Config, Error> {
         // Only `retention.rs` purges the log.
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // Enabled after the check that this node still has all its promises (`promises.rs`).
+        // `heartbeats.rs` sends the heartbeats, and starts the election timer.
+        enable_tick: false,
         enable_elect: false,
-        // After a restart, a former leader must win a new election (databendlabs/openraft#1511).
+        // After a restart, a former leader may not stand before it has checked its promises.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

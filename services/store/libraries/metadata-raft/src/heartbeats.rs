@@ -1,7 +1,7 @@
 //! One timer for the heartbeats of all groups, so that they share a message (`repeats.rs`).
 //!
-//! openraft's own timer wakes each group ten times per second, which would be most of an idle
-//! cluster's CPU time. It runs only in groups in which this node may have to stand for election.
+//! openraft's own timers would wake each group separately. Its election timer runs only in groups
+//! in which this node may have to stand for election.
 
 use super::group::{Group, HEARTBEAT_INTERVAL_MS};
 use super::members::{is_reachable, voter_sets};
@@ -41,15 +41,23 @@ pub(crate) async fn run(groups: &[Rc<Group>], others: &OtherMembers, links: &Pee
             } else if leads && (is_due || group.needs_early_heartbeat()) {
                 let _ = group.raft.trigger().heartbeat().now_or_never();
             }
-            let needs_timer = !leads && group.may_need_election();
-            group.raft.runtime_config().tick(needs_timer);
+            group.update_election_timer();
         }
     }
 }
 
 impl Group {
+    /// Starts or stops openraft's election timer.
+    pub(super) fn update_election_timer(&self) {
+        let (config, is_needed) = (self.raft.runtime_config(), self.may_need_election());
+        // Each call wakes the group.
+        if config.is_elect_enabled() != is_needed {
+            config.elect(is_needed);
+        }
+    }
+
     /// Whether this leader has waited too long for its successor. openraft sends no heartbeats during
-    /// a transfer, and never cancels one. A successor that removes this node from the group before it
+    /// a transfer. A successor that removes this node from the group before it
     /// has reached it would leave it waiting forever.
     fn has_stalled_transfer(&self) -> bool {
         let metrics = self.raft.metrics();
@@ -74,14 +82,22 @@ impl Group {
             || self.grants.has_valid_lease()
     }
 
-    /// Whether this node is a voter whose leader is silent. A discarded replica was removed, even
-    /// if its log does not say so.
+    /// Whether this node is a voter whose leader is silent, and may stand. A discarded replica was
+    /// removed, even if its log does not say so.
     fn may_need_election(&self) -> bool {
         let last_accepted = self.last_accepted.get();
-        if self.is_discarded() || last_accepted.is_some_and(|time| time.elapsed() < SILENCE_MAX) {
+        let has_leader =
+            self.raft.is_leader() || last_accepted.is_some_and(|at| at.elapsed() < SILENCE_MAX);
+        if has_leader || self.is_discarded() || !self.gate.is_settled() {
             return false;
         }
-        let sets = voter_sets(&self.raft.metrics().borrow_watched());
-        sets.iter().any(|voters| voters.contains(&self.node))
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        // A lone voter need not wait, because no other node can have a lease.
+        let is_lone_voter = metrics.membership_config.voter_ids().eq([self.node]);
+        let is_voter = voter_sets(&metrics)
+            .iter()
+            .any(|set| set.contains(&self.node));
+        is_voter && (is_lone_voter || !self.gate.may_have_lease())
     }
 }

@@ -7,7 +7,6 @@
 //! A node's *promises* to a group are its votes and its acknowledgements of log entries.
 
 mod batch;
-mod blob_files;
 mod data_dir;
 mod discard;
 mod disk;
@@ -26,6 +25,7 @@ mod log;
 mod marks;
 mod members;
 mod merger;
+mod messages;
 mod migration;
 mod network;
 mod only_voter;

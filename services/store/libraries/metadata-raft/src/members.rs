@@ -1,11 +1,13 @@
 //! The members of a group: the leader's view of them, and membership changes.
 
 use super::group::{Group, PROPOSE_TIMEOUT, raft_error, write_error};
-use super::types::{Peer, Types};
+use super::types::{LogId, Peer, Types};
 use crate::Error;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::{ClientWriteResponse, Precondition};
 use openraft::type_config::TypeConfigExt;
-use openraft::{ChangeMembers, Instant as _, RaftMetrics};
+use openraft::{ChangeMembers, EntryPayload, Instant as _, Membership, RaftMetrics};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -75,7 +77,7 @@ impl Group {
         let members = metrics.membership_config.membership();
         let mut found = Members {
             voters: members.get_joint_config().clone(),
-            learners: members.learner_ids().collect(),
+            learners: members.non_write_voter_ids().collect(),
             ..Members::default()
         };
         for (id, _) in members.nodes() {
@@ -92,13 +94,15 @@ impl Group {
     /// Adds a learner, which receives the log from now on and has no vote. Idempotent.
     pub async fn add_learner(&self, id: u64, peer: Peer) -> Result<(), Error> {
         let learner = ChangeMembers::AddNodes(BTreeMap::from([(id, peer)]));
-        self.change_membership(learner).await
+        let change = self.raft.change_membership(learner, true);
+        self.change_members_by(change).await.map(drop)
     }
 
     /// Removes a learner, which then no longer receives the log. Errors if the member has a vote.
     pub async fn remove_learner(&self, id: u64) -> Result<(), Error> {
-        self.change_membership(ChangeMembers::RemoveNodes(BTreeSet::from([id])))
-            .await
+        let learner = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
+        let change = self.raft.change_membership(learner, true);
+        self.change_members_by(change).await.map(drop)
     }
 
     /// Makes these members the voters, by joint consensus. They must already be members. Former
@@ -107,8 +111,27 @@ impl Group {
         // Read leases rely on the current voters. A removed leader, for example, hands over at once.
         let _pause = self.pause_read_leases(None).await;
         self.confirm_majority_of(&voters).await?;
-        self.change_membership(ChangeMembers::ReplaceAllVoters(voters))
-            .await
+        let current = self
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().clone());
+        let current = current.await.map_err(raft_error)?;
+        let (sets, mut based_on) = (current.membership().get_joint_config(), *current.log_id());
+        // openraft would skip the joint configuration if one voter changes. `readmission.rs` relies
+        // on consecutive memberships that share a set of voters.
+        let joint = sets.last().filter(|_| !sets.contains(&voters));
+        let joint = joint.map(|last| vec![last.clone(), voters.clone()]);
+        for sets in joint.into_iter().chain([vec![voters]]) {
+            let nodes = current.nodes().map(|(id, peer)| (*id, peer.clone()));
+            let members = Membership::new(sets, BTreeMap::from_iter(nodes)).map_err(raft_error)?;
+            let unchanged = Precondition::LastMembershipLogId {
+                last_membership_log_id: based_on,
+            };
+            let change = self
+                .raft
+                .append_membership(members, EntryPayload::Blank, [unchanged]);
+            based_on = Some(self.change_members_by(change).await?);
+        }
+        Ok(())
     }
 
     /// Waits until a majority of `voters` has answered a new heartbeat. A member counts as reachable
@@ -135,20 +158,23 @@ impl Group {
         }
     }
 
-    async fn change_membership(&self, change: ChangeMembers<u64, Peer>) -> Result<(), Error> {
+    /// Runs a membership change that has not been polled yet, and returns its entry.
+    async fn change_members_by(
+        &self,
+        change: impl Future<
+            Output = Result<ClientWriteResponse<Types>, RaftError<Types, ClientWriteError<Types>>>,
+        >,
+    ) -> Result<LogId, Error> {
         // Cleared before the proposal: from then on, nothing may rely on this node being the only
         // member.
-        if self.alone.replace(false) {
-            self.raft.runtime_config().tick(true);
-        }
+        self.alone.set(false);
         // Durable before the proposal, so that a node with a damaged database never assumes that it
         // was the only member.
         self.superblock
             .change(|contents| contents.has_peers = true)?;
         self.others.announce_first();
-        let changed = self.raft.change_membership(change, true);
-        match tokio::time::timeout(PROPOSE_TIMEOUT, changed).await {
-            Ok(changed) => changed.map(|_| ()).map_err(write_error),
+        match tokio::time::timeout(PROPOSE_TIMEOUT, change).await {
+            Ok(changed) => Ok(changed.map_err(write_error)?.log_id),
             Err(_) => Err(Error::Raft(
                 "the membership change timed out waiting for a majority".into(),
             )),

@@ -8,6 +8,7 @@ use super::batch::Batch;
 use super::encoding;
 use super::full_disk::PausedNodes;
 use super::marks::Mark;
+use super::messages::{AppendResponse, encode_vote_request};
 use super::shard::Shard;
 use super::snapshot::{RaftSnapshot, Snapshot};
 use super::superblock::Superblock;
@@ -23,8 +24,8 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftTypeConfig, StorageError};
 use protocol::peers::{PeersAnswer, PeersCall, RaftMessage};
@@ -55,7 +56,7 @@ const WINDOW_SHARES: u32 = 1_024;
 
 /// The return type of [`RaftNetworkV2::stream_append`]: responses in the order of the requests.
 type ResponseFuture<'s> = BoxFuture<'s, Result<ResponseStream<'s>, RPCError<Types>>>;
-type ResponseStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>;
+type ResponseStream<'s> = BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>;
 
 /// Creates the connections of one group.
 #[derive(Clone)]
@@ -210,10 +211,7 @@ impl Connection {
         Mark::new(rejoins, Some(vote), self.network.stored.get().as_ref())
     }
 
-    async fn append(
-        &self,
-        append: Append,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    async fn append(&self, append: Append) -> Result<AppendResult<Types>, RPCError<Types>> {
         let message = match self.network.peer_links.release_of(self.target) {
             release::FIRST => RaftMessage::Append(append.bytes),
             _ => RaftMessage::Lead {
@@ -221,15 +219,11 @@ impl Connection {
                 mark: encode(&self.mark(&append.vote))?,
             },
         };
-        let response = self
+        let response: AppendResponse = self
             .rpc(message, append.timeout, RPCTypes::AppendEntries)
             .await?;
-        Ok(match response {
-            AppendEntriesResponse::Success if !append.is_complete => {
-                AppendEntriesResponse::PartialSuccess(append.last)
-            }
-            response => response,
-        })
+        let result = response.into_result(append.before, append.last);
+        result.map_err(|error| network_error(&error))
     }
 
     /// Runs the append of the entries after `before` up to `last`, and notes whether their commit
@@ -288,7 +282,7 @@ impl RaftNetworkV2<Types> for Connection {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let append = self.encode_append(request, &option)?;
         self.append(append).await
     }
@@ -324,7 +318,7 @@ impl RaftNetworkV2<Types> for Connection {
             let bytes = append.bytes.len();
             let response = connection.window.measure(bytes, connection.append(append));
             let response = connection.observe(before, last, response);
-            let result = response.await?.into_stream_result(before, last);
+            let result = response.await?;
             let continues = is_complete && result.is_ok();
             Ok((result, continues))
         });
@@ -348,7 +342,7 @@ impl RaftNetworkV2<Types> for Connection {
                 };
                 let acknowledged = match &result {
                     Ok(matching) => acknowledged.max(*matching),
-                    Err(StreamAppendError::Conflict(at)) if acknowledged >= Some(*at) => {
+                    Err(AppendError::Conflict { log_id, .. }) if acknowledged >= Some(*log_id) => {
                         return None;
                     }
                     Err(_) => acknowledged,
@@ -364,7 +358,10 @@ impl RaftNetworkV2<Types> for Connection {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let message = RaftMessage::Vote(encode(&request)?);
+        let release = self.network.peer_links.release_of(self.target);
+        let bytes =
+            encode_vote_request(&request, release).map_err(|error| network_error(&error))?;
+        let message = RaftMessage::Vote(bytes);
         self.rpc(message, option.soft_ttl(), RPCTypes::Vote).await
     }
 
@@ -374,7 +371,8 @@ impl RaftNetworkV2<Types> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let message = RaftMessage::PreVote(encode(&request)?);
-        self.rpc(message, option.soft_ttl(), RPCTypes::Vote).await
+        self.rpc(message, option.soft_ttl(), RPCTypes::PreVote)
+            .await
     }
 
     async fn full_snapshot(
@@ -464,9 +462,9 @@ mod tests {
             let number = self
                 .requests_received
                 .replace(self.requests_received.get() + 1);
-            let response: AppendEntriesResponse<Types> = match self.refused == Some(number) {
-                true => AppendEntriesResponse::Conflict,
-                false => AppendEntriesResponse::Success,
+            let response = match self.refused == Some(number) {
+                true => AppendResponse::Conflict,
+                false => AppendResponse::Success,
             };
             Box::pin(async move {
                 tokio::time::sleep(Duration::from_secs(1)).await;

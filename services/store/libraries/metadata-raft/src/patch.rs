@@ -60,12 +60,12 @@ mod tests {
     fn patch_does_not_grow_with_the_message() {
         for count in [50_u64, 5_000] {
             let mut numbers: Vec<u64> = (0..count).map(|one| one.pow(4)).collect();
-            let old = postcard::to_allocvec(&numbers).unwrap();
+            let old = postcard::to_vec(&numbers).unwrap();
             assert_eq!(diff(&old, &old), []);
             // One number gets longer, and one shorter.
             (numbers[1], numbers[30]) = (1 << 30, 0);
-            let edits = diff(&old, &postcard::to_allocvec(&numbers).unwrap());
-            assert!(postcard::to_allocvec(&edits).unwrap().len() < 16);
+            let edits = diff(&old, &postcard::to_vec(&numbers).unwrap());
+            assert!(postcard::to_vec(&edits).unwrap().len() < 16);
         }
     }
 

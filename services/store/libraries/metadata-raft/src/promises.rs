@@ -128,30 +128,8 @@ impl Group {
         if self.gate.promise_state() == PromiseState::Unverified
             && self.gate.set(PromiseState::Intact)
         {
-            self.enable_elections();
+            self.update_election_timer();
         }
-    }
-
-    /// Lets this node stand for election as soon as every lease from before it started has expired.
-    fn enable_elections(&self) {
-        let (gate, raft) = (self.gate.clone(), self.raft.clone());
-        let is_lone_voter = self.is_lone_voter();
-        tokio::task::spawn_local(async move {
-            // A lone voter need not wait, because no other node can have a lease.
-            if !is_lone_voter {
-                gate.wait_for_old_leases().await;
-            }
-            if gate.promise_state() == PromiseState::Intact && gate.min_vote().is_none() {
-                raft.runtime_config().elect(true);
-            }
-        });
-    }
-
-    fn is_lone_voter(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let mut voters = metrics.membership_config.voter_ids();
-        voters.next() == Some(self.node) && voters.next().is_none()
     }
 
     /// Records that this node has lost promises. It neither votes nor acknowledges entries until
@@ -166,7 +144,7 @@ impl Group {
         })?;
         let before = self.gate.promise_state();
         self.gate.set(PromiseState::PromisesLost);
-        self.raft.runtime_config().elect(false);
+        self.update_election_timer();
         Ok(before == PromiseState::Intact)
     }
 
@@ -227,7 +205,7 @@ impl Group {
         }
         self.superblock.clear_lost_shard(self.number())?;
         self.gate.clear_min_vote();
-        self.enable_elections();
+        self.update_election_timer();
         Ok(true)
     }
 
@@ -293,11 +271,12 @@ impl Group {
     pub(super) async fn end_term_for(&self, node: u64) -> Result<Vote, Error> {
         // openraft steps down only by granting another node's request for a vote. Nobody receives
         // the response.
-        let vote = Vote::new(self.term().saturating_add(1), node);
+        let own = self.raft.metrics().borrow_watched().vote;
+        let vote = Vote::new(own.leader_id.term.saturating_add(1), node);
         let request = VoteRequest {
             vote,
             last_log_id: Some(LogId::new(vote.leader_id, 0)),
-            leadership_transfer: true,
+            leadership_transfer_from: Some(own),
         };
         Ok(self.raft.vote(request).await.map_err(raft_error)?.vote)
     }
@@ -313,9 +292,7 @@ impl Group {
         let members = metrics.membership_config.membership();
         let both = BTreeSet::from([self.node, node]);
         let are_two = *members.get_joint_config() == [both] && node != self.node;
-        let is_intact =
-            self.gate.promise_state() == PromiseState::Intact && self.gate.min_vote().is_none();
-        (are_two && is_intact).then(|| RejoinPoint {
+        (are_two && self.gate.is_settled()).then(|| RejoinPoint {
             leader: metrics.vote,
             last: self.shard.last_reliable(),
         })

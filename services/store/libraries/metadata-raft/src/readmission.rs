@@ -38,7 +38,7 @@ type Nodes = BTreeMap<u64, String>;
 impl Group {
     /// Answers [`PeersCall::InspectReplica`] from `node`. Fails unless this node has its promises.
     pub async fn inspect(&self, node: u64, steps_down: bool) -> Result<Vec<u8>, Error> {
-        if self.promise_state() != PromiseState::Intact || self.gate.min_vote().is_some() {
+        if !self.gate.is_settled() {
             return Err(raft_error("this node may have lost its Raft state, too"));
         }
         if steps_down && !self.is_alone() {

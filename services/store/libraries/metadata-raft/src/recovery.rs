@@ -118,8 +118,7 @@ impl Group {
             self.gate.clear_min_vote();
         }
         self.gate.set(PromiseState::Intact);
-        self.raft.runtime_config().elect(true);
-        Ok(())
+        self.elect_without_pre_vote().await
     }
 
     async fn append_as(
@@ -135,7 +134,7 @@ impl Group {
             leader_commit: None,
         };
         let answer = self.raft.append_entries(request).await;
-        match answer.map_err(raft_error)?.is_success() {
+        match answer.map_err(raft_error)?.is_ok() {
             true => Ok(()),
             false => Err(superseded()),
         }

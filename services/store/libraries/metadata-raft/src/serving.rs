@@ -2,11 +2,10 @@
 
 use super::encoding;
 use super::group::{Group, raft_error};
+use super::messages::{AppendResponse, decode_vote_request};
 use super::types::Types;
 use crate::Error;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use protocol::peers::RaftMessage;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -27,9 +26,10 @@ impl Group {
                 self.append(request).await
             }
             RaftMessage::Vote(bytes) => {
-                let request: VoteRequest<Types> = encoding::decode(&bytes, MESSAGE)?;
-                match request.leadership_transfer {
-                    // The leader itself has given up its lease.
+                let own_vote = self.shard.raft_state().vote;
+                let request = decode_vote_request(&bytes, own_vote)?;
+                match own_vote.is_some() && request.leadership_transfer_from == own_vote {
+                    // This node's leader has given up its lease.
                     true => {
                         self.gate.admit(&request.vote).await?;
                         self.transfer_term.set(self.term());
@@ -79,9 +79,10 @@ impl Group {
                 .raft
                 .append_entries(request)
                 .await
-                .map_err(raft_error)?,
+                .map_err(raft_error)?
+                .into(),
         };
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(answer, AppendResponse::HigherVote(_)) {
             self.last_accepted.set(Some(received));
         }
         encode(&answer)
@@ -91,5 +92,5 @@ impl Group {
 pub(crate) const MESSAGE: &str = "message from another node";
 
 fn encode(answer: &impl Serialize) -> Result<Vec<u8>, Error> {
-    postcard::to_allocvec(answer).map_err(|_| Error::Damaged("a response that cannot be encoded"))
+    postcard::to_vec(answer).map_err(|_| Error::Damaged("a response that cannot be encoded"))
 }

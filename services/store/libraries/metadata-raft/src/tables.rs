@@ -11,13 +11,11 @@
 //!
 //! This code depends on one version of fjall, because these calls are not documented.
 
-use super::blob_files::BlobDirectory;
 use super::encoding;
 use super::queue::Write;
 use super::types::LogId;
 use crate::{Error, simulation};
 use fjall::compaction::Leveled;
-use fjall::compaction::filter::Factory;
 use fjall::{
     AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode,
     Slice,
@@ -66,7 +64,6 @@ pub(crate) struct Tables {
     /// The identity of the directory, for versions of this program that do not support this format.
     pub(super) meta: Keyspace,
     pub(super) batch_lock: BatchLock,
-    blobs: BlobDirectory,
 }
 
 /// A lock that is held during a batch, and while a memtable is sealed to become a file.
@@ -86,11 +83,7 @@ impl Tables {
     }
 
     pub(super) fn with_workers(path: &Path, workers: usize) -> Result<Self, Error> {
-        let blobs = BlobDirectory::default();
-        let filter: Arc<dyn Factory> = Arc::new(blobs.clone());
-        let filter_of = move |name: &str| (name == "state").then(|| filter.clone());
         let database = Database::builder(path)
-            .with_compaction_filter_factories(Arc::new(filter_of))
             .cache_size(CACHE_BYTES)
             .worker_threads_unchecked(workers)
             .max_cached_files(Some(OPEN_FILES_MAX))
@@ -110,13 +103,11 @@ impl Tables {
         let meta = database.keyspace("meta", defaults)?;
         let state =
             database.keyspace("state", || defaults().with_kv_separation(Some(separation)))?;
-        blobs.locate(&state)?;
         Ok(Self {
             meta,
             state,
             database,
             batch_lock: BatchLock::default(),
-            blobs,
         })
     }
 
@@ -131,9 +122,6 @@ impl Tables {
         }
         // Also returns an error if the worker has failed.
         self.database.persist(PersistMode::Buffer)?;
-        if self.blobs.has_failed() {
-            return Err(fjall::Error::Poisoned.into());
-        }
         if rows.is_empty() {
             return Ok(self.database.supervisor.seqno.get().saturating_sub(1));
         }
@@ -175,31 +163,15 @@ impl Tables {
 
     /// Writes the memtable of the shards' rows to files. Durable on return.
     ///
-    /// Unlike fjall's own flush, this syncs the blob directory before it commits the files. The
-    /// worker waits for the lock, finds nothing left to flush, and starts its merge.
+    /// The worker waits for the lock, finds nothing left to flush, and starts its merge.
     pub(super) fn flush_state(&self) -> Result<(), fjall::Error> {
         let tree = &self.state.tree;
         let flush_lock = tree.get_flush_lock();
-        // Memtables from the journal of an earlier format must reach the files first.
-        tree.flush(&flush_lock, self.gc_watermark())?;
-        let memtable = tree.active_memtable();
         {
             let _guard = self.batch_lock.lock();
-            if !self.state.rotate_memtable()? {
-                return Ok(());
-            }
+            self.state.rotate_memtable()?;
         }
-        let (watermark, mut previous_key) = (self.gc_watermark(), None);
-        // The versions of a row are sorted from the newest to the oldest.
-        let needed = memtable.iter().filter(|row| {
-            let key = &row.key.user_key;
-            let is_newest = previous_key.replace(key.clone()).as_ref() != Some(key);
-            is_newest || row.key.seqno >= watermark
-        });
-        if let Some((tables, blobs)) = tree.flush_to_tables(needed.map(Ok))? {
-            self.blobs.sync()?;
-            tree.register_tables(&tables, blobs.as_deref(), None, &[memtable.id()], watermark)?;
-        }
+        tree.flush(&flush_lock, self.gc_watermark())?;
         Ok(())
     }
 
@@ -211,8 +183,7 @@ impl Tables {
             std::thread::sleep(POLL_INTERVAL);
             self.database.persist(PersistMode::Buffer)?;
         }
-        // fjall itself has flushed any journal of an earlier format.
-        Ok(self.blobs.sync()?)
+        Ok(())
     }
 
     /// Reads every row.

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 /// A step ends after it has read this many versions and parts.
 const STEP_ROWS_MAX: usize = if cfg!(test) { 3 } else { 10_000 };
 /// The row type letters for current and noncurrent versions, in scan order.
-const VERSION_LETTERS: [u8; 2] = [b'o', b'v'];
+const VERSION_LETTERS: [u8; 2] = *b"ov";
 
 /// At most `limit` of the blocks that the shard references, in order, starting after `after`.
 pub fn referenced_blocks<R: Rows>(

@@ -357,7 +357,7 @@ pub(super) fn buckets<R: Rows>(
     let restricted = match access_key {
         None => None,
         Some(id) => match find_key(rows, id)? {
-            Some(key) => Some(id).filter(|_| !key.root),
+            Some(key) => (!key.root).then_some(id),
             None => {
                 let names = match users::access::buckets_after(rows, id, after)? {
                     Ok(names) => names,

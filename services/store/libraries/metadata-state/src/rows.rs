@@ -292,10 +292,7 @@ pub(crate) fn encode(row: &impl Serialize) -> Result<Vec<u8>, Error> {
 
 /// Decodes a row. `what` names the row in the error.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, Error> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((row, [])) => Ok(row),
-        _ => Err(Error::Damaged(what)),
-    }
+    postcard::from_bytes_exact(bytes).map_err(|_| Error::Damaged(what))
 }
 
 /// Decodes the first fields of an `o` or a `v` row, which listings show.

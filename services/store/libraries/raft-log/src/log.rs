@@ -217,7 +217,7 @@ impl<D: Directory> Log<D> {
     /// Replaces all of a shard's entries up to an index by a snapshot, which must be durable
     /// already. The index may be beyond the last entry.
     pub fn install_snapshot(&mut self, shard: u16, purged: Purged) -> Result<(), Error> {
-        let payload = postcard::to_stdvec(&purged).map_err(|_| Error::TooLong)?;
+        let payload = postcard::to_vec(&purged).map_err(|_| Error::TooLong)?;
         self.add(shard, Kind::Snapshot, &[&payload])?;
         self.commit()?;
         self.purge(shard, purged);
@@ -390,7 +390,7 @@ impl<D: Directory> Log<D> {
             shards: self.shards.clone(),
             note: self.note.clone(),
         };
-        let payload = postcard::to_stdvec(&checkpoint).map_err(|_| Error::TooLong)?;
+        let payload = postcard::to_vec(&checkpoint).map_err(|_| Error::TooLong)?;
         self.add(0, Kind::Checkpoint, &[&payload])?;
         Ok(())
     }

@@ -89,7 +89,7 @@ impl<F: File> SyncMarks<F> {
 }
 
 fn encode(mark: &SyncMark) -> io::Result<Vec<u8>> {
-    let mark = postcard::to_stdvec(mark).map_err(io::Error::other)?;
+    let mark = postcard::to_vec(mark).map_err(io::Error::other)?;
     let length = u32::try_from(mark.len()).map_err(io::Error::other)?;
     let rest = [&length.to_le_bytes()[..], &mark].concat();
     Ok([&xxh3_64(&rest).to_le_bytes()[..], &rest].concat())

@@ -61,7 +61,7 @@ fn certificates(pem: &[u8]) -> std::result::Result<Vec<Certificate<'static>>, Er
 }
 
 fn agent(sockets: Sockets, roots: RootCerts, proxy: Option<Proxy>) -> Agent {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_records::crypto_provider());
     let tls = TlsConfig::builder()
         .root_certs(roots)
         .unversioned_rustls_crypto_provider(provider)

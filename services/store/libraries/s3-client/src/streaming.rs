@@ -209,7 +209,7 @@ impl Store {
     fn signed_headers(&self, request: &Request) -> Result<HeaderMap> {
         let mut headers = HeaderMap::new();
         let insert = |headers: &mut HeaderMap, name, value: &str| {
-            let value = HeaderValue::from_str(value).map_err(with_context(name))?;
+            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(with_context(name))?;
             headers.insert(HeaderName::from_static(name), value);
             Ok::<_, Failure>(())
         };

@@ -160,7 +160,7 @@ impl RollbackDetector {
             .groups()
             .map(|group| (group.number(), group.durable_mark()))
             .collect();
-        let Ok(bytes) = postcard::to_allocvec(&marks) else {
+        let Ok(bytes) = postcard::to_vec(&marks) else {
             return;
         };
         let call = PeersCall::Remember { marks: bytes };
@@ -289,7 +289,7 @@ impl RollbackDetector {
             let blocks = self.blocks.clone();
             tokio::task::spawn_local(async move { blocks.repeat(&BlockCall::Audit).await.is_ok() });
         }
-        match postcard::to_allocvec(&*known) {
+        match postcard::to_vec(&*known) {
             Ok(known) => PeersAnswer::Remembered(known),
             Err(_) => PeersAnswer::Refused("cannot encode the marks".into()),
         }
@@ -300,7 +300,7 @@ impl RollbackDetector {
     /// detect the rollback of a peer's disk.
     async fn save_marks(&self) {
         self.is_dirty.set(false);
-        let Ok(peer_marks) = postcard::to_allocvec(&*self.peer_marks.borrow()) else {
+        let Ok(peer_marks) = postcard::to_vec(&*self.peer_marks.borrow()) else {
             return;
         };
         if let Err(error) = self.proposer.store().save_note(peer_marks).await {

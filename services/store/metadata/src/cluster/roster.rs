@@ -161,7 +161,7 @@ impl Cluster {
             client: scope::NODE.into(),
             call: request::Roster.into(),
         };
-        for turn in 0_usize.. {
+        for turn in 0..usize::MAX {
             self.proposer.tick(CATCH_UP_INTERVAL).await;
             // A node without a replica polls anyway: see `newest`.
             let has_replica = matches!(self.applied(), Ok(Some(_)));

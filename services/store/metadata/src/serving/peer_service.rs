@@ -241,7 +241,7 @@ impl PeerService {
     }
 
     async fn propose(&self, group: &Rc<Group>, change: &[u8]) -> PeersAnswer {
-        let Ok((change, [])) = postcard::take_from_bytes::<AnyChange>(change) else {
+        let Ok(change) = postcard::from_bytes_exact::<AnyChange>(change) else {
             return refused("this release cannot decode the change");
         };
         match self.service.proposer.propose_locally(group, change).await {

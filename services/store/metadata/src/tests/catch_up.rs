@@ -143,10 +143,8 @@ fn snapshot_resumes_and_converges_under_steady_writes() {
         let writer = world.clone();
         let writer = tokio::task::spawn_local(async move {
             // These keys are sent early, and change afterwards.
-            for number in 0.. {
-                let _ = writer
-                    .call("n1", sized_put(bucket, number % 150, 100))
-                    .await;
+            for number in (0..150).cycle() {
+                let _ = writer.call("n1", sized_put(bucket, number, 100)).await;
                 sleep(Duration::from_millis(300)).await;
             }
         });

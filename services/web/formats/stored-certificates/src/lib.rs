@@ -172,7 +172,7 @@ impl StoredCertificate {
         due_ms: Option<u64>,
         key: Vec<u8>,
     ) -> Result<VaultEntry, String> {
-        let value = postcard::to_extend(self, vec![FORMAT]);
+        let value = postcard::to_vec(&(FORMAT, self));
         Ok(VaultEntry {
             name,
             revision,

@@ -123,7 +123,7 @@ mod tests {
             all.insert(position.min(others.len()), "__Host-trousseau-session=secret".into());
             let mut headers = HeaderMap::new();
             for line in all.chunks(2) {
-                headers.append(COOKIE, line.join(";").try_into().unwrap());
+                headers.append(COOKIE, line.join(";").into_bytes().try_into().unwrap());
             }
             assert_eq!(session(&headers), Some("secret"));
             remove_from_request(&mut headers);

@@ -122,12 +122,11 @@ fn cipher(kdf: &Value, passphrase: &[u8]) -> Option<Xts128<Aes256>> {
 /// Folds the stripes into the pad that hides the key in the last stripe.
 fn diffuse(stripes: &[u8]) -> [u8; KEY_BYTES] {
     let mut state = [0; KEY_BYTES];
-    for stripe in stripes.chunks_exact(KEY_BYTES) {
+    for stripe in stripes.as_chunks::<KEY_BYTES>().0 {
         xor_into(&mut state, stripe);
-        for (number, part) in (0_u32..).zip(state.chunks_exact_mut(HASH_BYTES)) {
+        for (number, part) in (0_u32..).zip(state.as_chunks_mut::<HASH_BYTES>().0) {
             let hasher = Sha256::new_with_prefix(number.to_be_bytes());
-            let hash = hasher.chain_update(&part).finalize();
-            part.copy_from_slice(&hash);
+            *part = hasher.chain_update(*part).finalize().into();
         }
     }
     state

@@ -172,8 +172,8 @@ fn attributes(data: &[u8; SECTOR_BYTES]) -> Option<Health> {
     }
     // Makers keep other values in the upper bytes of the six.
     let raw = |id: u8, bytes: usize| {
-        let mut entries = field(data, 2, 30 * 12).chunks_exact(12);
-        let entry = entries.find(|entry| entry.first() == Some(&id))?;
+        let (entries, _) = field(data, 2, 30 * 12).as_chunks::<12>();
+        let entry = entries.iter().find(|[first, ..]| *first == id)?;
         Some(number(entry, 5, bytes))
     };
     let temperature_c = raw(194, 1).or(raw(190, 1));
@@ -223,7 +223,7 @@ mod tests {
 
     fn smart_data(entries: &[(u8, u64)]) -> [u8; SECTOR_BYTES] {
         let mut data = [0; SECTOR_BYTES];
-        for (entry, (id, raw)) in data[2..].chunks_exact_mut(12).zip(entries) {
+        for (entry, (id, raw)) in data[2..].as_chunks_mut::<12>().0.iter_mut().zip(entries) {
             entry[0] = *id;
             entry[5..11].copy_from_slice(&raw.to_le_bytes()[..6]);
         }
@@ -314,7 +314,7 @@ mod tests {
             is_rotational: bool,
         ) {
             let mut disk = Ata(|_: &[u8; 16], data: &mut [u8]| {
-                for sector in data.chunks_exact_mut(SECTOR_BYTES) {
+                for sector in data.as_chunks_mut::<SECTOR_BYTES>().0 {
                     sector.copy_from_slice(&smart_data(&entries));
                 }
                 Ok([&[format], &sense[..]].concat())

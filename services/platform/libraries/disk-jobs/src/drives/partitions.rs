@@ -123,12 +123,12 @@ struct MbrEntry {
 
 /// The used entries; none if `sector` is not a partition table.
 fn mbr_entries(sector: &[u8]) -> Vec<MbrEntry> {
-    let entries = field(sector, 446, 64).chunks_exact(16);
-    let has_valid_flag = |entry: &[u8]| number(entry, 0, 1) & 0x7f == 0;
-    if !has(sector, 510, b"\x55\xaa") || !entries.clone().all(has_valid_flag) {
+    let (entries, _) = field(sector, 446, 64).as_chunks();
+    let has_valid_flag = |entry: &[u8; 16]| number(entry, 0, 1) & 0x7f == 0;
+    if !has(sector, 510, b"\x55\xaa") || !entries.iter().all(has_valid_flag) {
         return Vec::new();
     }
-    let parse = |entry: &[u8]| {
+    let parse = |entry: &[u8; 16]| {
         let (kind, first) = (number(entry, 4, 1), number(entry, 8, 4));
         let sectors = number(entry, 12, 4);
         (kind != 0 && kind != MBR_PROTECTIVE && first > 0 && sectors > 0).then(|| MbrEntry {
@@ -137,7 +137,7 @@ fn mbr_entries(sector: &[u8]) -> Vec<MbrEntry> {
             sectors,
         })
     };
-    entries.filter_map(parse).collect()
+    entries.iter().filter_map(parse).collect()
 }
 
 fn partition(disk: Region<'_>, start: u64, bytes: u64, name: Option<String>) -> Result<Partition> {

@@ -60,6 +60,6 @@ pub(super) fn number(bytes: &[u8], at: usize, length: usize) -> u64 {
 
 /// Printable text from UTF-16LE.
 pub(super) fn utf16(bytes: &[u8]) -> Option<String> {
-    let units = bytes.chunks_exact(2).map(|unit| number(unit, 0, 2) as u16);
+    let units = bytes.as_chunks().0.iter().copied().map(u16::from_le_bytes);
     super::printable(&String::from_utf16_lossy(&units.collect::<Vec<_>>()))
 }

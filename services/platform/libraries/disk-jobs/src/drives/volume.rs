@@ -209,5 +209,9 @@ fn fat_label(region: Region<'_>, boot: &[u8]) -> Result<Option<String>> {
 }
 
 fn directory_entries(directory: &[u8]) -> impl Iterator<Item = &[u8]> {
-    (directory.chunks_exact(32)).take_while(|entry| !has(entry, 0, &[0]))
+    let (entries, _) = directory.as_chunks::<32>();
+    entries
+        .iter()
+        .map(|entry| entry.as_slice())
+        .take_while(|entry| !has(entry, 0, &[0]))
 }

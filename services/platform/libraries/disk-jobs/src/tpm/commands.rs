@@ -1,8 +1,8 @@
 //! The nine commands that sealing needs (TCG, "Trusted Platform Module Library", part 3; the
 //! structures and constants are in part 2). All numbers are big-endian.
 //!
-//! They are written here because `tss-esapi` links a C library, and the releases of `tpm2-protocol`
-//! that parse responses need a newer compiler than this workspace's `rust-version`.
+//! They are written here because `tss-esapi` links a C library, and `tpm2-protocol` would add
+//! 10,000 lines to the code that handles disk keys, only to encode and decode these nine.
 
 use super::Error;
 use sha2::{Digest as _, Sha256};

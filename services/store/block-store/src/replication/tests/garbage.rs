@@ -236,8 +236,8 @@ fn interrupted_upload_does_not_make_tallies_differ() {
             let tallies = cluster.replication(node).inventory().tallies;
             tallies[usize::from(block.id.partition())]
         };
-        for node in 0..3 {
-            let files = &cluster.nodes[node].as_ref().unwrap().store.files;
+        for node in &cluster.nodes {
+            let files = &node.as_ref().unwrap().store.files;
             for partition in 0..=u8::MAX {
                 files.count_partition(partition).unwrap();
             }

@@ -73,8 +73,8 @@ async fn simulate(mut random: StdRng) {
             count(&cluster, node);
         }
     }
-    for node in 0..NODES {
-        let store = cluster.nodes[node].as_ref().unwrap().store.clone();
+    for node in &cluster.nodes {
+        let store = node.as_ref().unwrap().store.clone();
         crate::store::scrub::scrub_all(&store, 0, &crate::check::Unthrottled)
             .await
             .unwrap();

@@ -92,7 +92,7 @@ impl<'a> Progress<'a> {
         with_keys: bool,
     ) -> Result<Self> {
         let mut progress = Self {
-            node: Some(node).filter(|_| !arguments.is_dry_run),
+            node: (!arguments.is_dry_run).then_some(node),
             name: entry_name(repository, arguments)?,
             backup: backup.into(),
             seed: runtime::random(),

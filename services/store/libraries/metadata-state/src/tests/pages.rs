@@ -85,7 +85,7 @@ fn each_page_fits_into_a_message_and_no_key_is_missing() {
             limit: PAGE_MAX,
         };
         let reply = query(&store, list).unwrap();
-        assert!(postcard::to_allocvec(&reply).unwrap().len() < MESSAGE_BYTES_MAX - 64);
+        assert!(postcard::to_vec(&reply).unwrap().len() < MESSAGE_BYTES_MAX - 64);
         let Reply::Page { entries, next } = reply else {
             panic!("no page")
         };

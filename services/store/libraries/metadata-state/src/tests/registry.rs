@@ -348,7 +348,7 @@ fn keys_with_many_rights_are_split_into_pages() {
             },
         )
         .unwrap();
-        assert!(postcard::to_allocvec(&reply).unwrap().len() < MESSAGE_BYTES_MAX - 64);
+        assert!(postcard::to_vec(&reply).unwrap().len() < MESSAGE_BYTES_MAX - 64);
         let Reply::Keys { keys, more } = reply else {
             panic!("no list")
         };

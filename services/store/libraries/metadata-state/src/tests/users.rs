@@ -392,7 +392,7 @@ fn pages_of_5000_users_fit_into_messages() {
             limit: 1_000,
         };
         let reply = query(&store, page.into()).unwrap();
-        assert!(postcard::to_allocvec(&reply).unwrap().len() < protocol::wire::MESSAGE_BYTES_MAX);
+        assert!(postcard::to_vec(&reply).unwrap().len() < protocol::wire::MESSAGE_BYTES_MAX);
         let Reply::Users { users, next, total } = reply else {
             panic!("{reply:?}");
         };

@@ -44,7 +44,7 @@ fn assign_ids(rules: &mut [LifecycleRule]) -> Result<(), S3Error> {
     let mut names: Vec<String> = rules.iter().map(|rule| rule.id.clone()).collect();
     names.retain(|name| !name.is_empty());
     names.sort_unstable();
-    if names.windows(2).any(|pair| pair.first() == pair.last()) {
+    if names.array_windows().any(|[one, next]| one == next) {
         let message = "Rule ID must be unique. Found same ID for more than one rule";
         return Err(S3Error::with(ErrorCode::InvalidArgument, message));
     }

@@ -20,7 +20,7 @@ use crate::sigv4::{ACCESS_KEY_BYTES_MAX, check_skew, header_date};
 use crate::sts::SessionToken;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use std::collections::BTreeMap;
 

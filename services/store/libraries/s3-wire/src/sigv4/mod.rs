@@ -26,7 +26,7 @@ use crate::headers::RequestView;
 use crate::sigv2::SignatureV2;
 use crate::sts::SessionToken;
 use canonical::PathForm;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
 use subtle::ConstantTimeEq;

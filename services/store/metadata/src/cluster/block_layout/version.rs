@@ -25,7 +25,7 @@ fn fingerprint(layout: &Layout) -> Option<u64> {
     if !layout.has_staged() {
         return None;
     }
-    let inputs = postcard::to_allocvec(&(layout.newest(), layout.with_staged())).ok()?;
+    let inputs = postcard::to_vec(&(layout.newest(), layout.with_staged())).ok()?;
     let hash = u64::from_le_bytes(*blake3::hash(&inputs).as_bytes().first_chunk()?);
     Some(FINGERPRINT_MIN + hash % (9 * FINGERPRINT_MIN))
 }
