@@ -2,7 +2,9 @@
 aliases have the same output, role, limits and audit entry."""
 
 import json
+import os
 import re
+import subprocess
 
 import pytest
 
@@ -23,6 +25,21 @@ def home(tmp_path_factory):
 def last_audit_entry(home):
     entry = home.run_json("logs", "--audit")[-1]
     return entry["command"], entry["result"]
+
+
+@pytest.mark.parametrize("line", ["key first --json", "bucket list", "doctor"])
+def test_output_to_a_full_disk_fails_and_to_a_closed_pipe_does_not(home, line):
+    def run(stdout):
+        words = home._as_user(["--data", home.data, *line.split()])
+        done = subprocess.run(words, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=60)
+        os.close(stdout)
+        return done.returncode, done.stderr
+
+    message = "trousseau: cannot write the output: No space left on device\n"
+    assert run(os.open("/dev/full", os.O_WRONLY)) == (1, message)
+    reader, writer = os.pipe()
+    os.close(reader)
+    assert run(writer) == (0, "")
 
 
 def test_help_is_short(home):
