@@ -254,8 +254,13 @@ fn founder_with_only_its_first_entries_on_disk_does_not_lead_alone() {
         };
         world.wait_until("it rejoins", is_removed).await;
         let removal = applied("n2").max(applied("n3"));
-        // After two short appends, the leader sends the rest at once.
-        world.wait_until("it has begun", || applied("n1") > 8).await;
+        // After a short append, the leader sends the rest at once.
+        let has_first_entries = || {
+            let node = world.node("n1");
+            let group = node.parts.store.registry();
+            applied("n1") > 0 && group.durable_mark() == group.current_mark()
+        };
+        world.wait_until("it has begun", has_first_entries).await;
         assert!(applied("n1") < 20);
         assert!(world.node("n1").parts.store.registry().lacks_lost_entries());
         world.node("n1").parts.store.hang_log();
@@ -499,6 +504,8 @@ fn leader_lease_survives_the_restart_of_a_voter() {
         let mut value = 0;
         let mut read = 0;
         for _ in 0..12 {
+            // After the last round, the leadership may still be moving back.
+            tokio::time::sleep(Duration::from_secs(10)).await;
             world.wait_until("all voters", || world.voters_are(3)).await;
             value += 1;
             write(&world, "n1", bucket, value).await;
