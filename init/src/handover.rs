@@ -106,11 +106,7 @@ impl Descriptors {
 }
 
 /// Executes this program again as `stage`, which calls [`receive`]. Returns only after an error.
-pub fn execute(
-    stage: &str,
-    value: &impl Serialize,
-    descriptors: &Descriptors,
-) -> io::Result<std::convert::Infallible> {
+pub fn execute(stage: &str, value: &impl Serialize, descriptors: &Descriptors) -> io::Result<!> {
     let (ours, theirs) = Channel::pair()?;
     send(&ours, value, descriptors)?;
     rustix::stdio::dup2_stdin(&theirs)?;

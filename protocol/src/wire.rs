@@ -5,7 +5,6 @@
 //! version.
 
 use serde::{Serialize, de::DeserializeOwned};
-use std::convert::Infallible;
 use std::fmt;
 
 /// The largest message, header included, in bytes. The kernel truncates longer packets, and the
@@ -142,17 +141,17 @@ struct Appender<'a>(&'a mut Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Appender<'_> {
     type Output = ();
-    type PushError = Infallible;
-    type FinalizeError = Infallible;
+    type PushError = !;
+    type FinalizeError = !;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
+    fn try_push(&mut self, byte: u8) -> Result<(), !> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), !> {
         if bytes.len() > INITIAL_BYTES {
             // Otherwise the next field would double the buffer, and copy these bytes again.
             self.0.reserve(bytes.len() + INITIAL_BYTES);
@@ -161,7 +160,7 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> Result<(), Infallible> {
+    fn finalize(self) -> Result<(), !> {
         Ok(())
     }
 }

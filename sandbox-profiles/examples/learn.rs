@@ -107,7 +107,7 @@ fn read_trace(learned: &mut BTreeMap<String, Usage>, word: &str) -> Result<(), S
             .map(str::trim);
         let mut args = [0; 6];
         for (arg, word) in args.iter_mut().zip(words) {
-            let digits = word.strip_prefix("0x").unwrap_or(word);
+            let digits = word.trim_prefix("0x");
             *arg = u64::from_str_radix(digits, 16).unwrap_or_default();
         }
         let find = |rules: &[&Rule]| {

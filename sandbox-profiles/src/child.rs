@@ -145,7 +145,7 @@ pub(crate) fn create_network(channel: BorrowedFd<'_>, spawner_end: BorrowedFd<'_
     1
 }
 
-fn confine_and_exec(plan: &Plan<'_>) -> StepResult<std::convert::Infallible> {
+fn confine_and_exec(plan: &Plan<'_>) -> StepResult<!> {
     let mut missing = plan.missing;
     // With this copy closed, the report channel shows when the spawner has died.
     sys::descriptors::close(plan.spawner_end);

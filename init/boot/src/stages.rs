@@ -153,7 +153,7 @@ fn move_loader() -> std::io::Result<()> {
 fn become_second_stage(
     kernel_ms: u64,
     seal: impl FnOnce(&File) -> std::io::Result<OwnedFd>,
-) -> Result<std::convert::Infallible, Error> {
+) -> Result<!, Error> {
     let file = File::open(FIRST_STAGE).map_err(|error| Error::Program(error.to_string()))?;
     let program = seal(&file).map_err(|error| Error::Program(error.to_string()))?;
     drop(file);

@@ -88,7 +88,7 @@ pub fn bucket_of(application: &str) -> String {
 
 /// The application to which a bucket of this name belongs.
 pub fn application_of(bucket: &str) -> Option<&str> {
-    bucket.strip_prefix(BUCKET_PREFIX)?.strip_suffix("-volume")
+    bucket.strip_circumfix(BUCKET_PREFIX, "-volume")
 }
 
 /// The part of an application's definition that is not secret.

@@ -82,7 +82,7 @@ fn created_ms(groups: &[Group], name: &str) -> Option<u64> {
 fn is_plain_path(path: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let is_name = |part: &str| !part.trim_matches('.').is_empty() && part.bytes().all(is_plain);
-    let inner = path.strip_suffix('/').unwrap_or(path).strip_prefix('/');
+    let inner = path.trim_suffix('/').strip_prefix('/');
     path.len() <= PATH_BYTES_MAX && inner.is_some_and(|inner| inner.split('/').all(is_name))
 }
 

@@ -4,7 +4,6 @@
 use protocol::bus::{Accept, Origin};
 use protocol::wire::Conversation;
 use runtime::{Bus, Error, Given, Link, Serve};
-use std::convert::Infallible;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
@@ -81,7 +80,7 @@ impl Serve<Greeting> for Greeter {
 }
 
 /// Calls the server forever, and logs each answer that differs from the last.
-async fn call_forever(greeter: Link<Greeting>) -> Infallible {
+async fn call_forever(greeter: Link<Greeting>) -> ! {
     let mut last = None;
     loop {
         let result = match greeter.call(&()).await {

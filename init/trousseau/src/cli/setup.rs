@@ -212,7 +212,7 @@ fn call(appliance: &mut Appliance, action: Action) -> Result<State, String> {
 }
 
 fn find_disk<'a>(disks: &'a [Disk], name: &str) -> Result<&'a Disk, String> {
-    let name = name.strip_prefix("/dev/").unwrap_or(name);
+    let name = name.trim_prefix("/dev/");
     disks.iter().find(|disk| disk.name == name).ok_or_else(|| {
         let all = String::from_iter(disks.iter().map(describe));
         format!("the machine has no disk {name}; it has:\n{all}")

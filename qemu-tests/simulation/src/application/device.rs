@@ -7,7 +7,6 @@ use protocol::applications::VOLUME_BLOCK_BYTES as PAGE_BYTES;
 use runtime::AsyncChannel;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ops::Range;
 use tokio::sync::oneshot;
 
@@ -48,7 +47,7 @@ impl Device {
     }
 
     /// Must run while requests are in progress.
-    pub(super) async fn receive_replies(&self) -> Infallible {
+    pub(super) async fn receive_replies(&self) -> ! {
         while let Ok(Some(mut reply)) = self.channel.receive().await {
             let data = reply.bytes.split_off(REPLY_HEADER_BYTES);
             let number = u64::from_le_bytes(*reply.bytes.last_chunk().expect("a header"));

@@ -23,7 +23,7 @@ pub(crate) fn image(reader: &mut Reader<'_>, value: &Value) -> Outcome {
         && image.ends_with(|c| !":/@".contains(c))
         && image.chars().all(|c| c.is_ascii_graphic());
     let message = || format!("`{image}` is not the name of an image");
-    is_valid.then_some(()).ok_or_else(|| invalid(message()))
+    is_valid.ok_or_else(|| invalid(message()))
 }
 
 pub(crate) fn build(reader: &mut Reader<'_>, _: &Value) -> Outcome {

@@ -266,7 +266,7 @@ impl<'a> Variables<'a> {
             } else if let Some((name, tail)) = split_name(after) {
                 (self.substitute(name, depth), tail)
             } else {
-                ("$".to_owned(), after.strip_prefix('$').unwrap_or(after))
+                ("$".to_owned(), after.trim_prefix('$'))
             };
             result.extend([before, &value]);
             rest = tail;
@@ -285,7 +285,7 @@ impl<'a> Variables<'a> {
             });
         }
         let is_set = |value: &String| !(rest.starts_with(':') && value.is_empty());
-        match rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1) {
+        match rest.trim_prefix(':').split_at_checked(1) {
             Some(("-", default)) => {
                 let value = self.value(name).filter(is_set);
                 value.unwrap_or_else(|| self.expand(default, depth + 1))

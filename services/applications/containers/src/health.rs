@@ -3,7 +3,6 @@
 use crate::child::Child;
 use crate::launch::Exec;
 use container_spec::HealthCheck;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read};
 use std::time::Duration;
@@ -33,9 +32,9 @@ pub(crate) async fn watch(
     check: &HealthCheck,
     container: &Child,
     report: impl Fn(Result<(), String>),
-) -> Infallible {
+) -> ! {
     if !is_enabled(check) {
-        match std::future::pending::<Infallible>().await {}
+        std::future::pending::<!>().await;
     }
     // Clamps durations, because an image can specify arbitrary values.
     let time = |ms: Option<u64>, default| {

@@ -7,7 +7,6 @@ use crate::program::Program;
 use crate::{STOP_TIMEOUT_MS, State, Supervisor, health, log};
 use container_spec::{Container, Restart, Schedule};
 use rustix::process::Signal;
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,11 +35,7 @@ pub(crate) enum End {
 
 impl Supervisor {
     /// Returns only if the application cannot continue.
-    pub(crate) async fn supervise(
-        &self,
-        name: &str,
-        on_crash: &dyn Fn(&str),
-    ) -> Result<Infallible, End> {
+    pub(crate) async fn supervise(&self, name: &str, on_crash: &dyn Fn(&str)) -> Result<!, End> {
         loop {
             if self.is_stopped(name) {
                 self.set(name, State::Stopped);
@@ -156,7 +151,7 @@ impl Supervisor {
         name: &str,
         container: &Container,
         schedule: Schedule,
-    ) -> Option<Infallible> {
+    ) -> Option<!> {
         self.set(name, State::Scheduled);
         loop {
             let now_ms = runtime::unix_ms();

@@ -118,7 +118,7 @@ fn is_registry(text: &str) -> bool {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         !label.is_empty() && label.bytes().all(is_allowed)
     };
-    let is_host = match host.strip_prefix('[').and_then(|one| one.strip_suffix(']')) {
+    let is_host = match host.strip_circumfix('[', ']') {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => host.split('.').all(is_label),
     };

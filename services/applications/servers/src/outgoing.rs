@@ -75,7 +75,7 @@ pub fn bucket_names(values: &[String]) -> Vec<String> {
 pub(crate) fn host(text: &str) -> Result<String, &'static str> {
     let (containers, host) = split(text);
     let host = host.to_ascii_lowercase();
-    let (host, is_udp) = split_udp(host.strip_suffix("/tcp").unwrap_or(&host));
+    let (host, is_udp) = split_udp(host.trim_suffix("/tcp"));
     let host = match (port_of_any_host(host), Destination::parse(host)) {
         (Some(port @ 1..), _) => format!("*:{port}"),
         // Inside the sandbox, these are the server's own addresses.

@@ -188,7 +188,7 @@ fn unpack_services(data: &Path, manifests: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let check = |path: &Path| match is_inside(path, &directory) {
         true => Ok(()),
         false => {
-            let name = path.strip_prefix(&directory).unwrap_or(path);
+            let name = path.trim_prefix(&directory);
             Err(Error::NotInArchive(name.into()))
         }
     };

@@ -11,7 +11,6 @@ use protocol::inspect::{InspectAnswer, InspectCall};
 use protocol::membership::{Member, MemberState};
 use protocol::metadata::{MetadataError, VaultEntry, VaultSecret, request};
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -114,7 +113,7 @@ pub async fn observe(console: &Console, revision: u64) {
 }
 
 /// Polls the vault, for a caller of [`observe`] that is busy.
-pub async fn poll(console: &Console, interval: Duration) -> Infallible {
+pub async fn poll(console: &Console, interval: Duration) -> ! {
     loop {
         sleep(interval).await;
         if let Ok(found) = vault::list(console, ENTRY).await {

@@ -11,7 +11,6 @@ use protocol::apps::TUNNEL;
 use protocol::inspect::OperatorCommand;
 use protocol::stream::Frames;
 use ssh_tunnel::{FRAME_BYTES_MAX, Frame, Greeting, commands_max, unpack};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -23,7 +22,7 @@ const INVALID: &str = "the node cannot read this request; it may run an earlier 
 const LEFT: &str = "the client has left";
 
 /// Why a session ends.
-type End = Result<Infallible, String>;
+type End = Result<!, String>;
 
 /// Serves the session until the client leaves.
 pub(crate) async fn run(

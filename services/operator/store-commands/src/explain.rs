@@ -47,7 +47,7 @@ struct Rule {
 
 /// Parses `BUCKET/OBJECT`, with or without `s3://`.
 pub(crate) fn object_path(path: &str) -> Result<(String, String), &'static str> {
-    match path.strip_prefix("s3://").unwrap_or(path).split_once('/') {
+    match path.trim_prefix("s3://").split_once('/') {
         Some((bucket, key)) if !key.is_empty() => Ok((bucket.into(), key.into())),
         _ => Err("expected a bucket, a slash and the key of an object"),
     }

@@ -312,7 +312,7 @@ impl Disks {
             .data
             .confirm_recovery_key(&lock.jobs, &key)
             .map_err(Error::WriteHeader)?;
-        is_proposed.then_some(()).ok_or(Error::NotProposed)
+        is_proposed.ok_or(Error::NotProposed)
     }
 
     /// Says on the screen and the serial line what the locked node waits for.

@@ -9,7 +9,6 @@ use protocol::port_forwarding::PortMapping;
 use runtime::Bus;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -74,7 +73,7 @@ impl Applications {
         bus: &Bus,
         secret: &Secret,
         is_released: impl Fn() -> bool,
-    ) -> Infallible {
+    ) -> ! {
         let (mut history, mut mapped) = (History::default(), Vec::new());
         loop {
             let mut wanted = self.wanted.borrow().clone();

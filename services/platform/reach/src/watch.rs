@@ -332,9 +332,7 @@ impl Watch {
         let homes = self.refresh(ListPorts::Last, Asked::All).await;
         if let Ok(address) = host.parse() {
             let is_own = homes.own.home.addresses.contains(&address);
-            return is_own
-                .then_some(())
-                .ok_or(format!("{host} is not an address of this node"));
+            return is_own.ok_or(format!("{host} is not an address of this node"));
         }
         let addresses = self.members.resolve(&homes, host).await.0?;
         // The operator's own certificate authority may reach a private address.

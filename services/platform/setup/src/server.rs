@@ -13,7 +13,6 @@ use hyper_util::rt::TokioIo;
 use runtime::AsyncChannel;
 use rustls::ServerConfig;
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -177,7 +176,7 @@ async fn serve_request<F: Future<Output = Response>>(
 ) {
     let service = service_fn(|request| {
         let response = respond(request);
-        async { Ok::<_, Infallible>(response.await) }
+        async { Ok::<_, !>(response.await) }
     });
     // Errors are the client's: it has disconnected, or sent invalid HTTP.
     let _ = http1::Builder::new()

@@ -43,7 +43,7 @@ impl Service {
 
     async fn route(&self, request: &EndpointRequest) -> Result<IdentityAnswer, Failure> {
         let (path, authorization) = (request.path.as_str(), &request.authorization.0);
-        let endpoint = path.strip_prefix(ENDPOINT_PREFIX).unwrap_or(path);
+        let endpoint = path.trim_prefix(ENDPOINT_PREFIX);
         let parse = || Form::parse(&request.parameters.0).ok_or(Failure::Parameters);
         let body = match (endpoint, request.is_post) {
             (DISCOVERY_PATH, false) => self.discovery(),

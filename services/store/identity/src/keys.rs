@@ -15,7 +15,6 @@ use rsa::rand_core::{TryCryptoRng, TryRng};
 use runtime::{since_boot_ms, unix_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::rc::Rc;
 use tokio::sync::Mutex;
 
@@ -148,17 +147,17 @@ struct KernelRandom;
 impl TryCryptoRng for KernelRandom {}
 
 impl TryRng for KernelRandom {
-    type Error = Infallible;
+    type Error = !;
 
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+    fn try_next_u32(&mut self) -> Result<u32, !> {
         Ok(u32::from_le_bytes(runtime::random()))
     }
 
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+    fn try_next_u64(&mut self) -> Result<u64, !> {
         Ok(runtime::random_u64())
     }
 
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), !> {
         let random = std::iter::repeat_with(runtime::random::<128>).flatten();
         bytes
             .iter_mut()

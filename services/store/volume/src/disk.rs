@@ -18,7 +18,6 @@ use crate::window::{BySize, Window};
 use checkpoints::Checkpoint;
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -131,7 +130,7 @@ impl<O: Objects> Disk<O> {
     }
 
     /// Writes records and checkpoints until the store fails.
-    pub(crate) async fn run(&self) -> Result<Infallible, Error> {
+    pub(crate) async fn run(&self) -> Result<!, Error> {
         tokio::select! {
             biased;
             never = self.close_due_batches() => Ok(never),

@@ -11,7 +11,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::applications::{VOLUME_BLOCK_BYTES, VOLUME_FILE, VOLUME_MB_MAX};
 use runtime::AsyncChannel;
 use rustix::io::Errno;
-use std::convert::Infallible;
 use std::io::IoSlice;
 use std::rc::Rc;
 
@@ -59,7 +58,7 @@ pub(crate) async fn serve<O: Objects>(
     device: AsyncChannel,
     disk: Rc<Disk<O>>,
     reporter: &Reporter,
-) -> Result<Infallible, Error> {
+) -> Result<!, Error> {
     let mut buffer = vec![0; TRANSFER_BYTES_MAX as usize + VOLUME_BLOCK_BYTES];
     // The requests in progress. The kernel limits their number.
     let mut running = FuturesUnordered::new();

@@ -5,7 +5,6 @@ use crate::patch::{self, CHUNK_BLOCKS};
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 /// An immutable object with blocks of any chunks: the number of a record, or of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -222,7 +221,7 @@ impl Index {
         &mut self,
         is_whole: bool,
         page_overlays: usize,
-    ) -> Result<Vec<Vec<u8>>, postcard::SerializerError<Infallible, Infallible>> {
+    ) -> Result<Vec<Vec<u8>>, postcard::SerializerError<!, !>> {
         let mut chunks = std::mem::take(&mut self.unsaved);
         let groups = chunks.iter().map(|chunk| chunk / u64::BITS);
         let mut existing = groups

@@ -37,7 +37,6 @@ use disk::Disk;
 use protocol::applications::{VolumeReport, VolumeSettings};
 use report::Reporter;
 use runtime::{AsyncChannel, Bus, Given, Supervisor};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -123,7 +122,7 @@ pub async fn serve(
     };
 
     let reporter = Reporter::default();
-    let failure: Result<Infallible, Error> = tokio::select! {
+    let failure: Result<!, Error> = tokio::select! {
         result = stop => return result,
         failure = fuse::serve(fuse, disk.clone(), &reporter) => failure,
         never = reporter.run(|report| supervisor.report_volume(report).is_ok()) => Ok(never),

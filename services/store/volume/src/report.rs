@@ -6,7 +6,6 @@ use crate::objects::Objects;
 use protocol::applications::VolumeReport;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -62,7 +61,7 @@ impl Reporter {
     }
 
     /// Forgets the failed reads whose blocks were since repaired, overwritten or discarded.
-    pub(crate) async fn recheck_reads(&self, disk: &Disk<impl Objects>) -> Infallible {
+    pub(crate) async fn recheck_reads(&self, disk: &Disk<impl Objects>) -> ! {
         let first = || self.failed_reads.borrow().keys().next().copied();
         loop {
             sleep(RECHECK_INTERVAL).await;
@@ -75,7 +74,7 @@ impl Reporter {
     }
 
     /// Passes each changed report to `send`, which returns whether it has succeeded.
-    pub(crate) async fn run(&self, send: impl Fn(VolumeReport) -> bool) -> Infallible {
+    pub(crate) async fn run(&self, send: impl Fn(VolumeReport) -> bool) -> ! {
         let (mut samples, mut sent) = (VecDeque::new(), VolumeReport::default());
         loop {
             sleep(SAMPLE_INTERVAL).await;

@@ -145,7 +145,7 @@ impl<S: SnapshotStore> SnapshotObjects<S> {
 }
 
 impl<S: SnapshotStore> Objects for SnapshotObjects<S> {
-    type Staged = std::convert::Infallible;
+    type Staged = !;
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         Ok(self

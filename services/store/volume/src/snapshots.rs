@@ -17,7 +17,6 @@ use protocol::volumes::{
     STAGED_SNAPSHOT, UNDO_SNAPSHOT,
 };
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -140,10 +139,10 @@ async fn save(bucket: &Bucket, deployment: &Deployment) -> Result<(), Error> {
 
 /// Takes a snapshot whenever the last one is older than the interval. An interval of 0 disables
 /// snapshots.
-pub(crate) async fn take_on_schedule(bucket: &Bucket, settings: &VolumeSettings) -> Infallible {
+pub(crate) async fn take_on_schedule(bucket: &Bucket, settings: &VolumeSettings) -> ! {
     let interval_ms = settings.spec.snapshot_interval_ms;
     if interval_ms == 0 {
-        match std::future::pending::<Infallible>().await {}
+        std::future::pending::<!>().await;
     }
     let check = async || {
         let all = list(bucket).await?;

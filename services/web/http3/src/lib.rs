@@ -27,7 +27,6 @@ use limits::CONNECTIONS_MAX;
 use protocol::clients::{AltSvc, Clients};
 use runtime::log::LimitWarning;
 use runtime::{Given, Link};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +92,7 @@ async fn accept(acceptor: &Rc<Acceptor>, web: &Rc<Link<Clients>>) {
 }
 
 /// Keeps a connection to `web` open. While it is open, `web` sends `Alt-Svc`.
-async fn advertise(web: Link<AltSvc>) -> Infallible {
+async fn advertise(web: Link<AltSvc>) -> ! {
     loop {
         let _ = web.client().await;
         tokio::time::sleep(ADVERTISE_INTERVAL).await;

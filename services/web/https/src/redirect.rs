@@ -11,7 +11,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use protocol::certificates::{Certificates, CertificatesAnswer, CertificatesCall};
 use runtime::Link;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -36,7 +35,7 @@ pub(crate) struct Listeners {
 pub(crate) async fn serve(tcp: TcpStream, ports: Listeners, certificates: Rc<Link<Certificates>>) {
     let service = service_fn(|request: Request<Incoming>| {
         let certificates = certificates.clone();
-        async move { Ok::<_, Infallible>(respond(&request, ports, &certificates).await) }
+        async move { Ok::<_, !>(respond(&request, ports, &certificates).await) }
     });
     let served = http1::Builder::new()
         .keep_alive(false)

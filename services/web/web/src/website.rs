@@ -53,7 +53,7 @@ pub(crate) fn bucket_of(host: &str, domains: &[String]) -> String {
             true => host,
             false => host.split_once(':').map_or(host, |(name, _)| name),
         };
-        name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
+        name.trim_suffix('.').to_ascii_lowercase()
     })
 }
 

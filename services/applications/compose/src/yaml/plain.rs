@@ -13,7 +13,7 @@ pub(super) fn resolve(text: &str) -> Value {
 /// The normal form of a number; `None` if `text` stays as it is.
 fn number(text: &str) -> Option<String> {
     let bare = text.replace('_', "").to_ascii_lowercase();
-    let digits = bare.strip_prefix(['+', '-']).unwrap_or(&bare);
+    let digits = bare.trim_prefix(['+', '-']);
     if text.starts_with('_') || !digits.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
         return None;
     }

@@ -7,7 +7,6 @@ use containers::requests::{Answer, HangUp, refusal};
 use protocol::Conversation;
 use runtime::CallError;
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
-use std::convert::Infallible;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -113,11 +112,7 @@ impl Connection {
     }
 
     /// Also passes on each new `size` of a terminal.
-    async fn copy_input(
-        &self,
-        input: Option<OwnedFd>,
-        mut size: Option<Size>,
-    ) -> Result<Infallible, Error> {
+    async fn copy_input(&self, input: Option<OwnedFd>, mut size: Option<Size>) -> Result<!, Error> {
         let input = input.map(reader).transpose()?;
         while let Some(input) = &input {
             if let Ok(bytes) = timeout(POLL_INTERVAL, read(input)).await {

@@ -6,9 +6,7 @@ const REDIRECT_BYTES_MAX: usize = 256;
 
 pub(super) fn group(text: &str) -> Result<(), &'static str> {
     let is_valid = protocol::metadata::is_user_name(text);
-    is_valid
-        .then_some(())
-        .ok_or("expected names of groups, separated by commas")
+    is_valid.ok_or("expected names of groups, separated by commas")
 }
 
 /// A path, or a URI that keeps a code confidential (RFC 8252, section 7).
@@ -25,7 +23,7 @@ pub(super) fn redirect(text: &str) -> Result<(), &'static str> {
         "http" => matches!(host(rest), Some("localhost" | "127.0.0.1" | "[::1]")),
         _ => scheme.contains('.') && scheme.bytes().all(is_in_scheme) && rest.starts_with('/'),
     };
-    is_valid.then_some(()).ok_or(
+    is_valid.ok_or(
         "expected /PATH, an https URI, an http URI of localhost, or a URI such as org.example.app:/callback",
     )
 }

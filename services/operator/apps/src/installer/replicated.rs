@@ -249,7 +249,7 @@ impl Installer<'_> {
         let kept = kept.flat_map(|kept| &kept.server.stored_images);
         let used = Vec::from_iter(kept.chain(&server.stored_images));
         let is_selected = |key: &str| {
-            let key = key.strip_prefix(FILES_PREFIX).unwrap_or(key);
+            let key = key.trim_prefix(FILES_PREFIX);
             let version = key.split('-').next().and_then(|text| text.parse().ok());
             let is_own = key.starts_with(&files_name(server));
             let is_shared = !is_own && used.iter().any(|image| key.starts_with(&image.prefix));

@@ -170,7 +170,7 @@ impl<'a> Relay<'a> {
         send(Message::Packet, &packet.bytes)
     }
 
-    fn deliver(&self) -> io::Result<std::convert::Infallible> {
+    fn deliver(&self) -> io::Result<!> {
         let mut attached: [Option<OwnedFd>; 2] = [None, None];
         loop {
             let ((position, message), payload) = self.stream.receive::<(usize, Message)>()?;

@@ -12,7 +12,7 @@ pub(super) fn parse(text: &str) -> Result<String, String> {
     let with_port = authority.rsplit_once(':');
     let with_port = with_port.filter(|(_, port)| port.parse::<u16>().is_ok());
     let host = with_port.map_or(authority, |(host, _)| host);
-    let domain = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+    let domain = host.trim_suffix('.').to_ascii_lowercase();
     let has_long_label = domain.split('.').any(|label| label.len() > LABEL_BYTES_MAX);
     Err(if domain.starts_with("*.") {
         "wildcards are not supported; add each name".into()

@@ -32,7 +32,7 @@ impl DriveOptions {
 
 /// The drive with this name, which may start with `/dev/`.
 pub(crate) fn find<'a>(drives: &'a Drives, name: &str) -> Option<&'a Drive> {
-    let name = name.strip_prefix("/dev/").unwrap_or(name);
+    let name = name.trim_prefix("/dev/");
     drives.all.iter().find(|drive| drive.name == name)
 }
 

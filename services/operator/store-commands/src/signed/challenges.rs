@@ -75,7 +75,6 @@ impl Challenges {
         }
         used_signatures
             .insert(signature)
-            .then_some(())
             .ok_or_else(|| "this signature was used already".into())
     }
 }

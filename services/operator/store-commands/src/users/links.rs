@@ -79,7 +79,7 @@ impl Command {
 }
 
 fn target(text: &str) -> Result<(String, String), &'static str> {
-    let parts = text.strip_prefix("s3://").unwrap_or(text).split_once('/');
+    let parts = text.trim_prefix("s3://").split_once('/');
     let (bucket, path) = parts.ok_or("expected BUCKET/FILE, BUCKET/FOLDER/ or BUCKET/")?;
     if path.split('/').any(|part| matches!(part, "." | "..")) {
         return Err("browsers cannot open a path with . or ..");

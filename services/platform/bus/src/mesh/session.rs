@@ -247,7 +247,7 @@ impl AsFd for Session {
 pub(super) fn present_ticket(socket: BorrowedFd<'_>, ticket: Ticket) -> Result<(), Errno> {
     let sent = send_some(socket, &[&TICKET_HEADER, &ticket])?;
     let is_complete = sent == TICKET_HEADER.len() + ticket.len();
-    is_complete.then_some(()).ok_or(Errno::NOBUFS)
+    is_complete.ok_or(Errno::NOBUFS)
 }
 
 fn errno_of(error: io::Error) -> MeshError {

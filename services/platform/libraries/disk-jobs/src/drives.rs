@@ -108,7 +108,7 @@ pub fn named(names: &[String]) -> Vec<Drive> {
 
 /// The disk with this name, which may start with `/dev/`.
 pub fn find(name: &str) -> Option<Drive> {
-    let name = name.strip_prefix("/dev/").unwrap_or(name);
+    let name = name.trim_prefix("/dev/");
     list().into_iter().find(|drive| drive.name == name)
 }
 

@@ -697,7 +697,7 @@ fn is_host(name: &str) -> bool {
 }
 
 fn strip_bom(text: &str) -> &str {
-    text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+    text.trim_prefix(BYTE_ORDER_MARK)
 }
 
 fn line_at(text: &str, offset: usize) -> usize {

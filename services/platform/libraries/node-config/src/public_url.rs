@@ -66,7 +66,7 @@ fn split(url: &str) -> Option<(&str, &str, u16)> {
 }
 
 fn normalize(text: &str) -> Option<String> {
-    let text = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
+    let text = text.trim_suffix('/').to_ascii_lowercase();
     let (scheme, host, port) = split(&text)?;
     let host = match host.strip_prefix('[') {
         Some(rest) => format!("[{}]", rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?),

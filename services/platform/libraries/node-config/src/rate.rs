@@ -18,7 +18,7 @@ impl TryFrom<String> for Rate {
 
     fn try_from(text: String) -> Result<Self, String> {
         let lowercase = text.to_ascii_lowercase();
-        let number = lowercase.strip_suffix("/s").unwrap_or(&lowercase);
+        let number = lowercase.trim_suffix("/s");
         let number = number.strip_suffix("bit");
         let number = number.filter(|number| number.ends_with(['k', 'm', 'g']));
         // The prefixes are powers of 1000, as in `kB`.

@@ -255,7 +255,7 @@ impl Url {
 /// recipient is the sender.
 fn mailboxes_of(user: Option<&str>, target: &str) -> Result<String, String> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let recipients = decoded(target.strip_prefix('/').unwrap_or(target));
+    let recipients = decoded(target.trim_prefix('/'));
     let first = recipients.split(',').next().unwrap_or_default();
     let user = user.and_then(|user| user.split(':').next()).map(decoded);
     let sender = user.filter(|user| is_mailbox(user));

@@ -290,7 +290,7 @@ impl DataDir {
             Err(errno) => return Err(errno),
         };
         let text = String::from_utf8_lossy(&text);
-        let text = text.strip_prefix(DISKS_MARK).unwrap_or(&text);
+        let text = text.trim_prefix(DISKS_MARK);
         let value = |name: &str| {
             text.lines()
                 .find_map(|line| line.strip_prefix(name)?.strip_prefix('='))

@@ -8,7 +8,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use runtime::{Given, Supervisor};
-use std::convert::Infallible;
 use std::error::Error;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -71,7 +70,7 @@ async fn accept(listener: &TcpListener, greeting: &Arc<str>) {
 async fn answer(
     request: Request<Incoming>,
     greeting: Arc<str>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Full<Bytes>>, !> {
     runtime::info!("{} {}", request.method(), request.uri().path());
     let text = format!("{greeting}\n");
     Ok(Response::new(Full::new(text.into())))

@@ -12,7 +12,6 @@ use protocol::trace::Side;
 use protocol::wire::{Conversation, Numbered};
 use protocol::{Channel, wire};
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -141,7 +140,7 @@ pub async fn serve_all(
 
 /// Accepts connections from `door` and answers their calls until the bus exits. For services that
 /// talk to their supervisor themselves.
-pub async fn answer_door(door: Channel, conversations: Conversations) -> Result<Infallible, Error> {
+pub async fn answer_door(door: Channel, conversations: Conversations) -> Result<!, Error> {
     let in_flight = Arc::new(Semaphore::new(CALLS_TOTAL_MAX as usize));
     accept_connections(door, &conversations, &in_flight).await
 }
@@ -150,7 +149,7 @@ async fn accept_connections(
     door: Channel,
     conversations: &Conversations,
     in_flight: &Arc<Semaphore>,
-) -> Result<Infallible, Error> {
+) -> Result<!, Error> {
     let channel_error = |error| Error::Channel(MessageError::Receive(error));
     let door = AsyncChannel::new(door).map_err(errno_of);
     let door = door.map_err(|errno| channel_error(ReceiveError::System(errno)))?;

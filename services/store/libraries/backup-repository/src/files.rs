@@ -383,7 +383,7 @@ fn copy_of(name: &str) -> String {
 }
 
 fn original_of(name: &str) -> &str {
-    name.strip_prefix("copies/").unwrap_or(name)
+    name.trim_prefix("copies/")
 }
 
 pub(crate) fn id_of_name(name: &str) -> Id {

@@ -26,7 +26,7 @@ impl KeyList {
     pub fn parse(text: &str) -> Result<Self> {
         let mut list = Self::default();
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.is_empty()) {
-            let path = line.strip_suffix("/xl.meta").unwrap_or(line);
+            let path = line.trim_suffix("/xl.meta");
             let (bucket, key) = path
                 .trim_start_matches("./")
                 .split_once('/')
@@ -50,7 +50,7 @@ impl KeyList {
 
 impl BucketImport<'_> {
     pub(crate) fn may_be_hidden(&self, key: &str) -> bool {
-        let path = key.strip_suffix('/').unwrap_or(key);
+        let path = key.trim_suffix('/');
         let is_valid = path.split('/').all(|name| !matches!(name, "" | "." | ".."));
         self.record.is_minio && is_valid && path.contains('/')
     }

@@ -57,8 +57,8 @@ impl Group {
     }
 
     /// Whether this leader has waited too long for its successor. openraft sends no heartbeats during
-    /// a transfer. A successor that removes this node from the group before it
-    /// has reached it would leave it waiting forever.
+    /// a transfer. A successor that removes this node from the group before it has reached it would
+    /// leave it waiting forever.
     fn has_stalled_transfer(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -24,7 +24,6 @@ use s3_wire::settings::{
 use s3_wire::sigv4::SigningKey;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -477,7 +476,7 @@ impl Policies {
                 }),
             )
         };
-        let Ok(policy) = self.get_or_parse::<Infallible>(text, parse);
+        let Ok(policy) = self.get_or_parse::<!>(text, parse);
         policy
     }
 

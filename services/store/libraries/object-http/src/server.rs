@@ -22,7 +22,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use protocol::clients::Http2Client;
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::TcpStream as StdTcpStream;
 use std::pin::{Pin, pin};
@@ -249,7 +248,7 @@ async fn requests<H: Handler>(
             response::set_common_headers(&mut response, &request_id);
             response.body_mut().attach(activity.clone());
             upgrade.set(response.body_mut().take_upgrade());
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         })
     });
     let large_buffer = LARGE_BUFFERS.try_acquire();

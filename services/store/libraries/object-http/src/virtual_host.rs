@@ -94,7 +94,7 @@ pub(crate) fn would_shadow_host(parsed: &ParsedRequest, bucket: &str) -> bool {
 /// dot.
 fn dotted_host_name(host: &str) -> Option<String> {
     let name = host.split_once(':').map_or(host, |(name, _)| name);
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let is_address = host.starts_with('[') || name.parse::<std::net::Ipv4Addr>().is_ok();
     (!is_address && name.contains('.')).then(|| name.to_ascii_lowercase())
 }

@@ -192,7 +192,7 @@ fn setting_resource(name: &str) -> String {
     ];
     let bare = start.iter().find_map(|start| name.strip_prefix(start));
     let bare = bare.unwrap_or(name);
-    let bare = bare.strip_suffix("Configuration").unwrap_or(bare);
+    let bare = bare.trim_suffix("Configuration");
     let mut resource = String::new();
     for character in bare.chars() {
         if character.is_ascii_uppercase() && !resource.is_empty() {

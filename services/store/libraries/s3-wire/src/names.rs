@@ -162,7 +162,7 @@ pub fn split_host(host: &str, suffixes: &[impl AsRef<str>]) -> Option<String> {
         return None;
     }
     let name = host.split_once(':').map_or(host, |(name, _)| name);
-    let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    let name = name.trim_suffix('.').to_ascii_lowercase();
     // The longest suffix wins: otherwise `s3.example.org` would be the bucket `s3` of
     // `example.org`.
     let suffix = suffixes
@@ -222,7 +222,7 @@ pub fn copy_source(header: &str) -> Result<CopySource, S3Error> {
     // Some clients encode the separator, too, so the text is decoded before it is split. Bucket
     // names contain no slash.
     let path = decode(path, true).map_err(|_| bad())?;
-    let path = path.strip_prefix('/').unwrap_or(&path);
+    let path = path.trim_prefix('/');
     let (bucket, key) = path.split_once('/').ok_or_else(bad)?;
     if bucket.is_empty() || key.is_empty() {
         return Err(bad());

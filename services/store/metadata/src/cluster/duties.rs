@@ -146,7 +146,7 @@ impl Duties {
     pub(crate) async fn delete_expired_notes(&self, now: Instant) -> Result<(), Failure> {
         for (name, revision) in self.list_notes().await? {
             self.confirm_leadership().await?;
-            let duty = name.strip_prefix(NOTE_PREFIX).unwrap_or(&name);
+            let duty = name.trim_prefix(NOTE_PREFIX);
             let is_expired = self.leases.borrow_mut().expire_note(duty, now);
             if is_expired {
                 let change = Change::DeleteVaultEntry { name, revision };

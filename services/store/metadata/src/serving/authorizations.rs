@@ -47,7 +47,7 @@ impl Service {
             Basis::Registry(revision) => revision == revisions.current(),
             Basis::Bucket(revision, bucket) => revisions.is_unchanged_since(revision, bucket),
         };
-        is_valid.then_some(()).ok_or(MetadataError::Stale)
+        is_valid.ok_or(MetadataError::Stale)
     }
 
     /// Checks that this node may use its copy of the registry now.

@@ -14,7 +14,6 @@ use crate::window::BySize;
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -59,7 +58,7 @@ impl Checkpoint {
 }
 
 /// Writes checkpoints until the store fails.
-pub(super) async fn run<O: Objects>(disk: &Disk<O>) -> Result<Infallible, Error> {
+pub(super) async fn run<O: Objects>(disk: &Disk<O>) -> Result<!, Error> {
     let mut writer = Writer {
         disk,
         has_listed: false,

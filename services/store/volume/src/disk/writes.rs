@@ -12,7 +12,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use protocol::applications::VOLUME_BLOCK_BYTES as BLOCK_BYTES;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -172,7 +171,7 @@ impl<O: Objects> Disk<O> {
     }
 
     /// Sends the writes for which no flush is waiting.
-    pub(super) async fn close_due_batches(&self) -> Infallible {
+    pub(super) async fn close_due_batches(&self) -> ! {
         loop {
             self.wait_until(|state| state.pending.since.is_some()).await;
             let since = self.state.borrow().pending.since;
@@ -187,7 +186,7 @@ impl<O: Objects> Disk<O> {
         }
     }
 
-    pub(super) async fn send_batches(&self) -> Result<Infallible, Error> {
+    pub(super) async fn send_batches(&self) -> Result<!, Error> {
         let (mut next, mut running) = (self.state.borrow().log_end(), FuturesUnordered::new());
         loop {
             while let Some(batch) = self.state.borrow().batch(next) {

@@ -245,9 +245,7 @@ impl Unpacker {
 
     fn charge(&mut self, bytes: u64) -> Result<()> {
         self.bytes = self.bytes.saturating_add(bytes);
-        (self.bytes <= UNPACKED_BYTES_MAX)
-            .then_some(())
-            .ok_or_else(too_large)
+        (self.bytes <= UNPACKED_BYTES_MAX).ok_or_else(too_large)
     }
 
     fn link(&mut self, path: String, target: &[u8], is_symbolic: bool) -> Result<()> {

@@ -137,7 +137,7 @@ impl Rule {
         if line.contains(['\0', char::REPLACEMENT_CHARACTER]) || line.contains("[:") {
             return None;
         }
-        let pattern = line.strip_prefix('!').unwrap_or(line).trim_end_matches('/');
+        let pattern = line.trim_prefix('!').trim_end_matches('/');
         let names = pattern.split('/').filter(|name| !matches!(*name, "" | "."));
         // `a/**` matches everything in `a`, but not `a`.
         let names = names.chain(pattern.ends_with("/**").then_some("*"));

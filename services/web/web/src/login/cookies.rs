@@ -28,7 +28,7 @@ pub(super) fn session(headers: &HeaderMap) -> Option<&str> {
 
 pub(super) fn nonces(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     own(headers)
-        .filter_map(|rest| rest.strip_prefix(NONCE)?.strip_suffix("=1"))
+        .filter_map(|rest| rest.strip_circumfix(NONCE, "=1"))
         .filter(|nonce| {
             nonce.len() == NONCE_DIGITS && nonce.bytes().all(|byte| byte.is_ascii_hexdigit())
         })

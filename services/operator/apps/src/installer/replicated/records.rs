@@ -106,7 +106,7 @@ impl SignedRecord {
     /// Parses the record of an application. The caller must have accepted its signer.
     pub(super) fn open(&self) -> Result<Record> {
         let record = self.content().and_then(|json| {
-            let json = json.strip_prefix(NEWER_THAN_0_3).unwrap_or(&json);
+            let json = json.trim_prefix(NEWER_THAN_0_3);
             serde_json::from_slice::<Record>(json).ok()
         });
         let is_valid = |record: &Record| {

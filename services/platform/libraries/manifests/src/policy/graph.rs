@@ -57,7 +57,7 @@ impl Policy {
         if let Some((server, rights)) = self.container(from).filter(|_| is_origin) {
             return self.container_steps(server, rights, from);
         }
-        let Some(manifest) = self.of_process(from.strip_prefix(ELSEWHERE).unwrap_or(from)) else {
+        let Some(manifest) = self.of_process(from.trim_prefix(ELSEWHERE)) else {
             return Vec::new();
         };
         let mut steps = match is_origin || manifest.job.is_none() {

@@ -261,7 +261,7 @@ fn parameter_value(text: &str) -> Result<(String, &str), S3Error> {
             '"' => {
                 let rest = quoted.get(at + 1..).unwrap_or_default();
                 let rest = rest.trim_start();
-                let rest = rest.strip_prefix(';').unwrap_or(rest);
+                let rest = rest.trim_prefix(';');
                 return Ok((value.replace("%22", "\""), rest));
             }
             // Only `\"` is an escape; other backslashes stay, because they occur in Windows paths.

@@ -320,7 +320,7 @@ impl WebsiteRequest<'_> {
             Some((name, port)) if protocol != self.protocol && !port.ends_with(']') => name,
             _ => self.host,
         });
-        let host = host.strip_suffix('/').unwrap_or(host);
+        let host = host.trim_suffix('/');
         let mut location = Location::new(&format!("{}://{host}/{start}", protocol.as_str()));
         location.push_data(rest);
         location.finish(self.query)

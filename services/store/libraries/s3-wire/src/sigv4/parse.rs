@@ -390,7 +390,7 @@ pub(super) fn parse_signature(text: &str) -> Option<[u8; 32]> {
 
 /// `X-Amz-Expires`, from 1 to [`EXPIRES_S_MAX`].
 fn parse_expires(text: &str) -> Result<u64, &'static str> {
-    let digits = text.strip_prefix('-').unwrap_or(text);
+    let digits = text.trim_prefix('-');
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err("X-Amz-Expires should be a number");
     }

@@ -77,7 +77,7 @@ impl<'a> PullParser<'a> {
     /// Starts parsing and reads the root element, which must be `root`.
     pub(crate) fn begin(body: &'a [u8], root: &str) -> Result<PullParser<'a>, S3Error> {
         let text = std::str::from_utf8(body).map_err(|_| malformed())?;
-        let text = text.strip_prefix('\u{FEFF}').unwrap_or(text); // the byte order mark has no meaning in UTF-8
+        let text = text.trim_prefix('\u{FEFF}'); // the byte order mark has no meaning in UTF-8
         // XML cannot represent NUL, not even as a reference (XML 1.0, 2.2), so no response could
         // echo it.
         if text.contains('\0') {
