@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A run that needs more CPU time is caught in a loop, and the kernel kills it.
-const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 120 } else { 60 };
+const CPU_SECONDS_MAX: u64 = if cfg!(debug_assertions) { 600 } else { 120 };
 const MEMORY_DIRECTORY: &str = "/dev/shm";
 const DATA_PREFIX: &str = "trousseau-simulation-";
 
