@@ -39,7 +39,7 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
         assert!(added.is_ok(), "{added:?}");
         drop(log);
         let reopened = Log::open(disk, SEGMENT_BYTES).map(|log| log.shards()[&shard].next);
-        assert!(matches!(reopened, Ok(found) if found == next + 1));
+        std::assert_matches!(reopened, Ok(found) if found == next + 1);
     }
     true
 }

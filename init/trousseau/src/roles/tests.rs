@@ -80,13 +80,13 @@ fn reachability_is_proved_or_disproved() {
             "the reachable services must be listed"
         );
     }
-    assert!(matches!(policy.can("console", "spawn"), Reach::Path(_)));
+    std::assert_matches!(policy.can("console", "spawn"), Reach::Path(_));
     assert_eq!(
         policy.can("s3-frontend", "nowhere"),
         Reach::Unknown("nowhere".into())
     );
     for target in manifests::OUTSIDE {
-        assert!(matches!(policy.can("pages", target), Reach::Never(_)));
+        std::assert_matches!(policy.can("pages", target), Reach::Never(_));
     }
 }
 
@@ -294,7 +294,7 @@ fn nodes_outside_the_cluster_can_only_ask_for_admission() {
         .map(|(service, serve)| (service, serve.conversation.as_str()))
         .collect();
     assert_eq!(may, [("metadata", "admission")]);
-    assert!(matches!(policy.can(STRANGER, "metadata"), Reach::Path(path) if path.len() == 1));
+    std::assert_matches!(policy.can(STRANGER, "metadata"), Reach::Path(path) if path.len() == 1);
     let Reach::Never(_) = policy.can(STRANGER, "spawn") else {
         panic!("an unknown node never starts a process");
     };

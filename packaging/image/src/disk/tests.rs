@@ -93,10 +93,10 @@ fn sizes_out_of_range_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.img");
     for bytes in [0, SIZE_BYTES_MIN - 1, SIZE_BYTES_MAX + 1] {
-        assert!(matches!(
+        std::assert_matches!(
             write_disk(&path, bytes, &EFI_FILE, LOADER, Some(NODE), None),
             Err(Error::Size(_))
-        ));
+        );
     }
     assert!(!path.exists());
 }

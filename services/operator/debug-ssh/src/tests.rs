@@ -97,10 +97,7 @@ fn only_public_keys_can_log_in() {
             .authenticate_keyboard_interactive_start("root", None)
             .await
             .unwrap();
-        assert!(matches!(
-            asked,
-            KeyboardInteractiveAuthResponse::Failure { .. }
-        ));
+        std::assert_matches!(asked, KeyboardInteractiveAuthResponse::Failure { .. });
         assert!(client.channel_open_session().await.is_err());
     });
 }

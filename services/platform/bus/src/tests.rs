@@ -358,9 +358,7 @@ fn bus_sends_the_udp_descriptor_to_membership() {
         RecvFlags::empty(),
     );
     let (Numbered { body, .. }, descriptors) = call.unwrap().unwrap();
-    assert!(
-        matches!(body, MembershipCall::Use { address, mesh } if mesh.is_empty() && address.starts_with("127.0.0.1:"))
-    );
+    std::assert_matches!(body, MembershipCall::Use { address, mesh } if mesh.is_empty() && address.starts_with("127.0.0.1:"));
     assert_eq!(descriptors.len(), 1);
 }
 

@@ -443,7 +443,7 @@ fn refusal_or_invalid_roster_does_not_admit_the_node() {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         call(&bus, use_udp(&udp), &[udp.as_fd()]);
         let ask = || call(&bus, MembershipCall::Roster { newer_than: 0 }, &[]);
-        assert!(matches!(ask(), MembershipAnswer::JoinRequired(_)));
+        std::assert_matches!(ask(), MembershipAnswer::JoinRequired(_));
         let (ours, theirs) = UnixStream::pair().unwrap();
         call(&bus, MembershipCall::Join, &[theirs.as_fd()]);
         drop(theirs);

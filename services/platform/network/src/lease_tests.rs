@@ -228,7 +228,7 @@ fn address_is_used_until_its_lease_expires() {
             assert_eq!(actions[0], Action::Withdraw(held_address(&lease, since)));
             break;
         }
-        assert!(matches!(actions.as_slice(), [Action::Send(..)]));
+        std::assert_matches!(actions.as_slice(), [Action::Send(..)]);
     }
     // The cable was disconnected when the lease expired.
     let (mut client, since, lease) = bound_client();
@@ -278,5 +278,5 @@ fn address_of_a_former_process_is_requested_again() {
     let actions_on_ack = client.receive(&answer(&reboot, ACK, 3_600), now);
     let actions = finish_conflict_check(&mut client, FIRST, &actions_on_ack);
     assert_eq!(actions[0], Action::Withdraw(left));
-    assert!(matches!(&actions[1], Action::Configure(lease) if lease.ip == FIRST));
+    std::assert_matches!(&actions[1], Action::Configure(lease) if lease.ip == FIRST);
 }

@@ -56,7 +56,7 @@ fn client_trusts_only_the_appliance_with_the_code() {
     assert_eq!(state.host, "test");
     assert!(client.call(Action::Status).is_ok());
     let other_certificate = client.call(Action::Status);
-    assert!(matches!(other_certificate, Err(Error::Unauthenticated)));
+    std::assert_matches!(other_certificate, Err(Error::Unauthenticated));
 }
 
 #[test]

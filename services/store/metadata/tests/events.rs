@@ -137,7 +137,7 @@ fn events_are_available_only_in_their_own_scope() {
     put(&mut client, bucket, "k");
     let mut notifier = test_node.connect_in("events");
     let id = next(&mut notifier)[0].0;
-    let refused = |outcome| assert!(matches!(outcome, Err(MetadataError::Refused(_))));
+    let refused = |outcome| std::assert_matches!(outcome, Err(MetadataError::Refused(_)));
     for granted in ["objects", "public-objects", "keys", "buckets", "cluster"] {
         let webhook = "hook".into();
         let next = Operation::NextEvents { webhook };

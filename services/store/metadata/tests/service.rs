@@ -501,16 +501,13 @@ fn put_waits_for_a_deletion_and_never_references_a_lost_block() {
     test_node.blocks.change(|state| state.hold_deletes = false);
     let mut outcomes = [client.receive(), client.receive()];
     outcomes.sort_by_key(|(id, _)| *id);
-    assert!(matches!(
-        outcomes[0].1.result,
-        Err(MetadataError::Unavailable(_))
-    ));
+    std::assert_matches!(outcomes[0].1.result, Err(MetadataError::Unavailable(_)));
     assert!(outcomes[1].1.result.is_ok());
     assert_eq!(keys(&mut client, bucket), ["kept", "other"]);
     // The same applies later: the block was deleted recently, so the service checks that it exists.
     // The put succeeds once the block is committed again.
     let late = client.call(put(bucket, "lost", &[lost]));
-    assert!(matches!(late, Err(MetadataError::Unavailable(_))));
+    std::assert_matches!(late, Err(MetadataError::Unavailable(_)));
     test_node.blocks.commit(1);
     client.call(put(bucket, "lost", &[lost])).unwrap();
     test_node.stop();
@@ -562,7 +559,7 @@ fn call_that_exceeds_a_bound_is_refused() {
     let mut client = test_node.connect();
     let bucket = client.create_bucket("home", "");
     let long = client.call(put(bucket, &"k".repeat(1_025), &[]));
-    assert!(matches!(long, Err(MetadataError::Refused(_))));
+    std::assert_matches!(long, Err(MetadataError::Refused(_)));
     let nobody = client.call(put(BucketId(99), "k", &[]));
     assert_eq!(nobody, Err(MetadataError::NoSuchBucket));
     client.call(put(bucket, "k", &[])).unwrap();

@@ -116,7 +116,7 @@ fn local_cluster_refuses_single_node_options() {
         ["--nodes", "3", "--web", "127.0.0.1:3902"],
         ["--nodes", "3", "--web", "127.0.0.1:3998"],
     ] {
-        assert!(matches!(error(&arguments), Error::Usage(_)));
+        std::assert_matches!(error(&arguments), Error::Usage(_));
     }
 }
 

@@ -84,7 +84,7 @@ fn megabytes_between_nodes_arrive_unchanged() {
     // The same in the other direction.
     let back = b.open_with_retry("a");
     let (accept, server) = a.accept_client();
-    assert!(matches!(accept.origin, Origin::Member { name, .. } if name == "b"));
+    std::assert_matches!(accept.origin, Origin::Member { name, .. } if name == "b");
     assert_transfers(&back, &server, b"hello");
     close(back);
     assert!(is_closed(&server), "the bus's duplicates keep nothing open");
@@ -159,7 +159,7 @@ fn non_member_may_only_request_admission() {
             let response_of_b = request_as(non_member, &b.mesh, b.key, admission).unwrap();
             let held = response_of_b.unwrap();
             let (accept, end) = b.accept_client();
-            assert!(matches!(accept.origin, Origin::Stranger { .. }));
+            std::assert_matches!(accept.origin, Origin::Stranger { .. });
             (held, end)
         })
         .collect();
@@ -604,7 +604,7 @@ fn unreachable_node_connects_back() {
     }
     let client = a.open_with_retry("b");
     let (accept, server) = b.accept_client();
-    assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
+    std::assert_matches!(accept.origin, Origin::Member { key, .. } if key == a.key);
     assert_transfers(&client, &server, b"hello");
     assert_transfers(&server, &client, b"again");
 }
@@ -623,7 +623,7 @@ fn relaying_member_sees_no_plain_text_and_cuts_a_revoked_node() {
     }
     let client = a.open_with_retry("b");
     let (accept, server) = b.accept_client();
-    assert!(matches!(accept.origin, Origin::Member { key, .. } if key == a.key));
+    std::assert_matches!(accept.origin, Origin::Member { key, .. } if key == a.key);
     let secret = b"a secret between the voters ".repeat(4_000);
     assert_transfers(&client, &server, &secret);
     let seen = seen.lock().unwrap().clone();

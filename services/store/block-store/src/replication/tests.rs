@@ -386,7 +386,7 @@ fn invalid_peer_calls_are_refused() {
         let many = replication
             .answer_peer("n1", CopyCall::Lacking { blocks })
             .await;
-        assert!(matches!(many, Err(BlockError::Refused(_))));
+        std::assert_matches!(many, Err(BlockError::Refused(_)));
         let blocks = vec![id];
         let missing = replication
             .answer_peer(
@@ -456,7 +456,7 @@ fn packed_blocks_are_copied_when_a_node_joins_a_cluster() {
         let cluster = Cluster::of(3).await;
         let bytes = test_bytes(1, 20_000);
         let block = put_small(&cluster.client(0), &bytes).await.unwrap();
-        assert!(matches!(block.place, BlockLocation::Packed { .. }));
+        std::assert_matches!(block.place, BlockLocation::Packed { .. });
         cluster.set_placement(1, THREE, None).await;
         // The block is fetched from the node that has the record, before any audit.
         assert_eq!(get(&cluster.client(1), block).await.unwrap(), bytes);
@@ -511,7 +511,7 @@ fn only_metadata_sets_valid_newer_placements() {
         flip_bit(&cluster.directories[0].path().join("placement"), 20);
         cluster.start(0).await;
         let refused = put_small(&cluster.client(0), b"x").await;
-        assert!(matches!(refused, Err(BlockError::Refused(_))));
+        std::assert_matches!(refused, Err(BlockError::Refused(_)));
         cluster
             .replication(0)
             .set_placement(placement)

@@ -143,7 +143,7 @@ fn sweep_and_lookups_do_not_access_a_extra_disk() {
             limit: 100,
         };
         let (answer, _) = call(&client, next).await.unwrap();
-        assert!(matches!(answer, BlockAnswer::Condemned { blocks, .. } if blocks.len() == 3));
+        std::assert_matches!(answer, BlockAnswer::Condemned { blocks, .. } if blocks.len() == 3);
         assert_eq!(node.store.files.appears_intact(&blocks[0].id), Ok(true));
         crate::store::scrub::scrub_all(&node.store, 0, &crate::check::Unthrottled)
             .await
@@ -489,10 +489,7 @@ fn failed_rename_is_not_acknowledged() {
         let (id, key) = (id_of(&bytes), protocol::block::HashKey([0; 32]));
         let number = files.write_block(&id, key, bytes.into()).await.unwrap();
         std::fs::remove_file(only_file(machine.disks[0].path(), "writing")).unwrap();
-        assert!(matches!(
-            files.publish(number, id).await,
-            Err(BlockError::Disk(_))
-        ));
+        std::assert_matches!(files.publish(number, id).await, Err(BlockError::Disk(_)));
         assert_eq!(files.appears_intact(&id), Ok(false));
         assert!(report(&client).await[1].failure.is_some());
     });

@@ -275,7 +275,7 @@ fn pack_without_a_head_is_removed_only_if_empty() {
         let client = node.connect();
         assert_eq!(get(&client, block).await, Err(BlockError::Damaged));
         let next = put_small(&client, b"next").await.unwrap();
-        assert!(matches!(next.place, BlockLocation::Packed { pack: 1, .. }));
+        std::assert_matches!(next.place, BlockLocation::Packed { pack: 1, .. });
         assert_eq!(get(&client, next).await.unwrap(), b"next");
         assert!(path.exists());
     });

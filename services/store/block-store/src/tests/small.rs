@@ -94,7 +94,7 @@ fn small_block_with_a_wrong_id_or_size_is_refused() {
         for length in [0, PACKED_BYTES_MAX + 1] {
             let bytes = test_bytes(0, length);
             let error = store(id_of(&bytes), bytes).await;
-            assert!(matches!(error, BlockError::Refused(_)));
+            std::assert_matches!(error, BlockError::Refused(_));
         }
     });
 }

@@ -295,7 +295,7 @@ fn failure_returns_the_reason_of_an_abort() {
     on_one_thread(async {
         let store = open(directory.path()).await;
         store.abort(Error::Damaged("example"));
-        assert!(matches!(store.failure().await, Error::Damaged("example")));
+        std::assert_matches!(store.failure().await, Error::Damaged("example"));
         store.close().await;
     });
 }

@@ -302,7 +302,7 @@ fn recovery_ignores_the_cache_after_a_failed_sync() {
     log.commit().unwrap();
     log.add_entry(0, 1, b"never stored").unwrap();
     disk.fail_sync_after(0);
-    assert!(matches!(log.commit(), Err(Error::Io(_))));
+    std::assert_matches!(log.commit(), Err(Error::Io(_)));
     drop(log);
     let cached = disk.files()["000000000001"].clone();
     assert!(cached.windows(12).any(|part| part == b"never stored"));

@@ -203,7 +203,7 @@ fn interrupted_snapshot_is_resent_and_duplicates_are_ignored() {
             let read = world
                 .call("n3", get(bucket, &format!("key-{number:03}")))
                 .await;
-            assert!(matches!(read, Ok(Reply::Object(object)) if object.size == 8_000));
+            std::assert_matches!(read, Ok(Reply::Object(object)) if object.size == 8_000);
         }
     });
 }
@@ -526,7 +526,7 @@ fn node_without_capacity_loses_its_votes_and_still_serves() {
                 limit: 10,
             };
             let listed = world.call(node, list).await;
-            assert!(matches!(listed, Ok(Reply::Buckets { buckets, .. }) if buckets.len() == 1));
+            std::assert_matches!(listed, Ok(Reply::Buckets { buckets, .. }) if buckets.len() == 1);
         }
     });
 }

@@ -108,7 +108,7 @@ fn gateway_reads_settings_in_bounded_batches() {
             );
         }
         let logins = world.call("n4", request::ListSiteLogins { after: None });
-        assert!(matches!(logins.await, Err(MetadataError::Unavailable(_))));
+        std::assert_matches!(logins.await, Err(MetadataError::Unavailable(_)));
     });
 }
 
@@ -142,7 +142,7 @@ fn usage_is_listed_beside_nodes_of_release_0_3() {
         let footprints = world
             .call(&leader, GetBucketStates { buckets, detail })
             .await;
-        assert!(matches!(footprints, Err(MetadataError::Refused(_))));
+        std::assert_matches!(footprints, Err(MetadataError::Refused(_)));
         assert_eq!(world.get(&leader, StartJournal { bucket }).await, None);
 
         let ask = PeersCall::Ask {
@@ -176,7 +176,7 @@ fn long_alias_is_refused_beside_nodes_of_release_0_3() {
         service.proposer.peer_links().assume_release(release::V0_3);
         world.get(&leader, alias("www")).await;
         let refused = world.call(&leader, alias(&"b".repeat(63))).await;
-        assert!(matches!(refused, Err(MetadataError::Refused(why)) if why.contains("0.4")));
+        std::assert_matches!(refused, Err(MetadataError::Refused(why)) if why.contains("0.4"));
     });
 }
 

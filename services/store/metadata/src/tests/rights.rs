@@ -257,7 +257,7 @@ fn only_a_call_with_a_revision_needs_the_lease() {
             world.call(&isolated, operation.clone()).await.unwrap();
             assert!(began.elapsed() < Duration::from_millis(100));
             let answer = world.ask(&isolated, revision, operation).await.unwrap();
-            assert!(matches!(answer.result, Err(MetadataError::Unavailable(_))));
+            std::assert_matches!(answer.result, Err(MetadataError::Unavailable(_)));
         }
     });
 }

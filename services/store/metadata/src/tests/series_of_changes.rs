@@ -197,7 +197,7 @@ fn concurrent_creations_share_their_round_trips() {
         for outcome in join_all(creations).await {
             match outcome {
                 Ok(Reply::Bucket(bucket)) => assert!(ids.insert(bucket.id)),
-                other => assert!(matches!(other, Err(MetadataError::BucketExists { .. }))),
+                other => std::assert_matches!(other, Err(MetadataError::BucketExists { .. })),
             }
         }
         assert_eq!(ids.len(), 100);

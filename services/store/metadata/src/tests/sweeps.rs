@@ -187,10 +187,10 @@ fn forwarded_write_with_blocks_needs_a_witness() {
             let taken = matches!(&answer, PeersAnswer::Asked(answer) if answer.result.is_ok());
             assert!(!taken, "{answer:?}");
         }
-        assert!(matches!(
+        std::assert_matches!(
             world.call("n1", get(bucket, "k")).await,
             Err(MetadataError::NoSuchKey)
-        ));
+        );
     });
 }
 

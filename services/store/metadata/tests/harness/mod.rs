@@ -120,10 +120,10 @@ impl TestNode {
         };
         let store = blocks.clone();
         std::thread::spawn(move || serve_bus(&bus, &store, &members));
-        assert!(matches!(
+        std::assert_matches!(
             receive::<Start, ProcessMessage>(&supervisor),
             Some(ProcessMessage::Ready { .. })
-        ));
+        );
         Self {
             supervisor,
             door,

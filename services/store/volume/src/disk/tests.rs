@@ -248,9 +248,7 @@ fn missing_piece_is_an_error_and_the_rest_stays_usable() {
             }
             sleep(IDLE_TIMEOUT).await;
             let next = reopen(disk.objects.objects.clone().take()).await.unwrap();
-            assert!(
-                matches!(next.read(block, 1).await, Err(Error::Damaged(found)) if found == key)
-            );
+            std::assert_matches!(next.read(block, 1).await, Err(Error::Damaged(found)) if found == key);
             assert!(next.read(block + 10, 50).await.unwrap() == filled(2, 50));
             assert!(next.read(128, 64).await.unwrap() == filled(1, 64));
         }

@@ -68,7 +68,7 @@ fn service_with_keys_reaches_a_relay_and_can_be_revoked() {
 
     ask_on(&without_keys["bus"], "a", "mirror", "echo");
     let (answer, far_client) = full_answer(&without_keys["bus"]).unwrap();
-    assert!(matches!(answer, ConnectAnswer::OpenedAcross(_)));
+    std::assert_matches!(answer, ConnectAnswer::OpenedAcross(_));
     let packet = with_keys["door"].receive(&mut ReceiveBuffer::new(), RecvFlags::empty());
     let mut packet = packet.unwrap().unwrap();
     let server = blocking(packet.descriptors.pop().unwrap().into());

@@ -161,13 +161,13 @@ fn only_the_confirmed_disk_is_erased() {
     disk.0.sequence += 1;
     for stale in [&while_empty, &before_reconnecting] {
         assert!(disk.inspect().confirm(&stale.fingerprint()).is_none());
-        assert!(matches!(disk.erase(stale), Err(Error::Changed(_))));
+        std::assert_matches!(disk.erase(stale), Err(Error::Changed(_)));
     }
     assert_eq!(disk.contents(), "XFS");
     assert!(disk.inspect().confirm("").is_none());
     let tiny = Disk::new(2 * MIB);
     let refused = tiny.erase(&tiny.inspect());
-    assert!(matches!(refused, Err(Error::TooSmall(_))));
+    std::assert_matches!(refused, Err(Error::TooSmall(_)));
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn same_disk_with_new_contents_is_not_erased() {
     disk.write(32 * MIB, b"x");
     assert!(disk.inspect().confirm(&while_empty.fingerprint()).is_none());
     disk.write(0, b"XFSB");
-    assert!(matches!(disk.erase(&while_empty), Err(Error::Changed(_))));
+    std::assert_matches!(disk.erase(&while_empty), Err(Error::Changed(_)));
 }
 
 #[test]

@@ -39,10 +39,7 @@ fn calls_to_placed_services_must_be_across_nodes() {
     assert_eq!(path.len(), 1, "{path:?}");
     let names_nodes = |step: &String| step.contains("on whichever nodes it runs");
     assert!(path.iter().all(names_nodes), "{path:?}");
-    assert!(matches!(
-        policy.can("greeter", "elsewhere:greeter"),
-        Reach::Never(_)
-    ));
+    std::assert_matches!(policy.can("greeter", "elsewhere:greeter"), Reach::Never(_));
 
     for (calls, serves, expected) in [
         (

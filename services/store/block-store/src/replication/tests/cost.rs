@@ -240,9 +240,7 @@ fn hourly_sweep_lists_only_new_copies() {
                 let page = store
                     .next_unchecked(store.replication.session, position)
                     .await;
-                assert!(
-                    matches!(page, Ok(BlockAnswer::Unchecked { blocks, .. }) if blocks.len() == count)
-                );
+                std::assert_matches!(page, Ok(BlockAnswer::Unchecked { blocks, .. }) if blocks.len() == count);
             }
         }
     });

@@ -156,7 +156,7 @@ fn read_of_a_block_damaged_everywhere_fails_at_once() {
         assert_eq!(usage(&client).await.damaged, 1);
         cluster.cut(1, 2);
         let result = get(&client, block).await;
-        assert!(matches!(result, Err(BlockError::TooFewCopies(_))));
+        std::assert_matches!(result, Err(BlockError::TooFewCopies(_)));
     });
 }
 

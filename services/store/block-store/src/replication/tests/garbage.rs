@@ -350,7 +350,7 @@ fn joining_a_cluster_removes_all_marks() {
             limit: 10,
         };
         let (shown, _) = call(&sweep, next).await.unwrap();
-        assert!(matches!(shown, BlockAnswer::Condemned { blocks, .. } if blocks == [block]));
+        std::assert_matches!(shown, BlockAnswer::Condemned { blocks, .. } if blocks == [block]);
         assert_eq!(
             delete(&sweep, &[block]).await,
             [],

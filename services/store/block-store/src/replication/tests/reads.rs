@@ -49,10 +49,7 @@ fn part_is_read_without_the_rest_of_its_block() {
         assert_eq!(read(1, 9, true).await.unwrap(), bytes[70_000..][..9]);
         assert_eq!(read(3, 9, false).await.unwrap(), bytes[70_000..][..9]);
         assert_eq!(read(3, 9, true).await, Err(BlockError::NoSuchBlock));
-        assert!(matches!(
-            read(1, 100_000, true).await,
-            Err(BlockError::Refused(_))
-        ));
+        std::assert_matches!(read(1, 100_000, true).await, Err(BlockError::Refused(_)));
         // The reader does not know yet that this node has lost power.
         for silent in 0..3 {
             let delays = [(name(silent), Duration::from_secs(50))];

@@ -147,7 +147,7 @@ fn write_fails_when_bytes_stop_moving() {
         };
         let (client, bytes) = (cluster.client(0), test_bytes(1, BLOCK));
         let (written, stalled) = tokio::join!(put_file(&client, &bytes), stall);
-        assert!(matches!(written, Err(BlockError::TooFewCopies(_))));
+        std::assert_matches!(written, Err(BlockError::TooFewCopies(_)));
         assert!((44..50).contains(&stalled.elapsed().as_secs()));
     });
 }

@@ -153,7 +153,7 @@ fn unresponsive_node_delays_only_its_own_copy() {
         );
         cluster.network.delays.borrow_mut().insert(name(1), hours);
         let refused = put_file(&cluster.client(0), &test_bytes(2, 100_000)).await;
-        assert!(matches!(refused, Err(BlockError::TooFewCopies(_))));
+        std::assert_matches!(refused, Err(BlockError::TooFewCopies(_)));
         assert!(start_time.elapsed() < REPLICATE_TIMEOUT * 2);
     });
 }

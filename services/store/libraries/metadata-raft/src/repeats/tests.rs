@@ -85,7 +85,7 @@ async fn heartbeat(links: &Rc<PeerLinks>) {
     let (append, mark) = (vec![1], vec![2]);
     let message = RaftMessage::Lead { append, mark };
     let answer = send(links, PeersCall::Raft { shard: 7, message }).await;
-    assert!(matches!(answer, PeersAnswer::Done));
+    std::assert_matches!(answer, PeersAnswer::Done);
 }
 
 #[test]

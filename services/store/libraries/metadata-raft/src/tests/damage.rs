@@ -125,10 +125,7 @@ fn lost_entries_are_reported_and_must_be_accepted() {
     // The same token does not accept a later loss.
     fill(directory.path(), 60, true);
     damage(&segments(directory.path())[0]);
-    assert!(matches!(
-        count(directory.path(), "go on"),
-        Err(Error::Lost(_))
-    ));
+    std::assert_matches!(count(directory.path(), "go on"), Err(Error::Lost(_)));
     assert!(count(directory.path(), "go on again").unwrap() >= left);
 }
 

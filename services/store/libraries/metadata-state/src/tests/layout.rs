@@ -92,7 +92,7 @@ fn staged_changes_have_no_effect_and_are_unique_per_node() {
         }),
     ] {
         let refused = edit(&mut store, invalid);
-        assert!(matches!(refused, Err(MetadataError::Refused(_))));
+        std::assert_matches!(refused, Err(MetadataError::Refused(_)));
     }
 }
 

@@ -223,10 +223,7 @@ fn expired_object_gets_a_marker_and_its_versions_expire_later() {
     pass(&mut store, &lifecycle, 3 * DAY);
     assert_eq!(versions(&store).len(), 1);
     pass(&mut store, &lifecycle, 6 * DAY);
-    assert!(matches!(
-        get(&store, "k"),
-        Err(MetadataError::DeleteMarker { .. })
-    ));
+    std::assert_matches!(get(&store, "k"), Err(MetadataError::DeleteMarker { .. }));
     assert_eq!(versions(&store).len(), 2);
     pass(&mut store, &lifecycle, 8 * DAY);
     assert_eq!(versions(&store).len(), 1, "only the marker is left");

@@ -410,7 +410,7 @@ fn unused_queue_makes_room_and_its_numbers_are_not_reused() {
     run(&mut store, rules(0..queues_max)).unwrap();
     run(&mut store, put("k", inline(1))).unwrap();
     let refused = run(&mut store, rules(0..queues_max + 1));
-    assert!(matches!(refused, Err(MetadataError::Refused(_))));
+    std::assert_matches!(refused, Err(MetadataError::Refused(_)));
     assert_eq!(rules_of(&store), Ok(queues_max));
     // No bucket uses these webhooks any more, but their events are still queued.
     run(&mut store, notify(Vec::new())).unwrap();

@@ -58,7 +58,7 @@ fn listings_name_the_storage_classes_of_their_entries() {
             limit,
         };
         let (page, classes) = query(&store, list).unwrap().split_storage_classes();
-        assert!(matches!(page, Reply::Page { .. }));
+        std::assert_matches!(page, Reply::Page { .. });
         classes
     };
     let class = |index| (index, "IA".to_owned());

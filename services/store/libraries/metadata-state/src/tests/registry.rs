@@ -60,10 +60,7 @@ fn first_key_returns_the_existing_root_key() {
     let delete = |id: &str| Change::DeleteKey {
         access_key: id.into(),
     };
-    assert!(matches!(
-        run(&mut store, delete("A")),
-        Err(MetadataError::Refused(_))
-    ));
+    std::assert_matches!(run(&mut store, delete("A")), Err(MetadataError::Refused(_)));
     run(
         &mut store,
         Change::CreateKey {
@@ -276,7 +273,7 @@ fn bucket_id_is_never_reused() {
     let mut store = MemoryStore::default();
     register(&mut store, 1, "one", "").unwrap();
     let repeated = register(&mut store, 1, "two", "");
-    assert!(matches!(repeated, Err(MetadataError::Unavailable(_))));
+    std::assert_matches!(repeated, Err(MetadataError::Unavailable(_)));
     let taken = register(&mut store, 2, "one", "");
     assert_eq!(
         taken,

@@ -62,7 +62,7 @@ fn current_roster(store: &MemoryStore) -> Roster {
 fn cluster_is_created_only_once() {
     let mut store = MemoryStore::default();
     let early = at(&mut store, 0, admit(1, node(2)));
-    assert!(matches!(early, Err(MetadataError::Unavailable(_))));
+    std::assert_matches!(early, Err(MetadataError::Unavailable(_)));
     assert_eq!(query(&store, Operation::Roster), Ok(Reply::Roster(None)));
     let mut store = with_cluster();
     let repeated = ClusterChange::Found {

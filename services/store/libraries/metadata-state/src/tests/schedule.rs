@@ -23,10 +23,7 @@ fn second_of_two_concurrent_changes_is_refused() {
         version: 1,
         ..Schedule::default()
     };
-    assert!(matches!(
-        put(&mut store, late),
-        Err(MetadataError::Refused(_))
-    ));
+    std::assert_matches!(put(&mut store, late), Err(MetadataError::Refused(_)));
     assert_eq!(schedule(&store).unwrap(), next);
 }
 
@@ -45,10 +42,7 @@ fn schedule_out_of_bounds_is_refused() {
         ..Schedule::default()
     };
     for invalid in [of(SCHEDULED_MAX + 1), stopped] {
-        assert!(matches!(
-            put(&mut store, invalid),
-            Err(MetadataError::Refused(_))
-        ));
+        std::assert_matches!(put(&mut store, invalid), Err(MetadataError::Refused(_)));
     }
     put(&mut store, of(SCHEDULED_MAX)).unwrap();
 }

@@ -622,7 +622,7 @@ impl Harness {
         };
         let outcome = self.run(change).map(|_| ());
         if self.model.versioning != Versioning::Off {
-            assert!(matches!(outcome, Err(MetadataError::WrongBucketState(_))));
+            std::assert_matches!(outcome, Err(MetadataError::WrongBucketState(_)));
         } else if self.model.current(source).is_none() {
             assert_eq!(outcome, Err(MetadataError::NoSuchKey));
         } else if if_absent && self.model.current(key).is_some() {

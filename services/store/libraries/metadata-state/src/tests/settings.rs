@@ -145,7 +145,7 @@ fn setting_is_refused_if_another_bucket_has_the_name() {
 fn root_keys_and_unknown_keys_get_no_policy() {
     let mut store = registry();
     let refused = run(&mut store, set_policy("ROOT", Some("x")));
-    assert!(matches!(refused, Err(MetadataError::Refused(_))));
+    std::assert_matches!(refused, Err(MetadataError::Refused(_)));
     run(&mut store, set_policy("ROOT", None)).unwrap();
     let unknown = run(&mut store, set_policy("NOBODY", Some("x")));
     assert_eq!(unknown, Err(MetadataError::NoSuchAccessKey));

@@ -256,7 +256,7 @@ fn snapshot_expires_and_names_are_unique() {
     assert!(reclaimable(&store, 2_000).unwrap());
     let close = AnyChange::CloseBucket { id: BUCKET };
     let refused = run(&mut store, close.clone());
-    assert!(matches!(refused, Err(MetadataError::WrongBucketState(_))));
+    std::assert_matches!(refused, Err(MetadataError::WrongBucketState(_)));
     for _ in 0..2 {
         run_at(&mut store, 2_000, AnyChange::Reclaim).unwrap();
     }

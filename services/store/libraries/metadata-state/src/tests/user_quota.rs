@@ -132,7 +132,7 @@ fn revert_needs_room_for_the_restored_bytes() {
         change.metered(Some(allowance(blocks_max, 100)))
     };
     let refused = run(&mut store, revert(3));
-    assert!(matches!(refused, Err(MetadataError::QuotaExceeded(_))));
+    std::assert_matches!(refused, Err(MetadataError::QuotaExceeded(_)));
     assert_eq!(measured(&store), (2, 1));
     run(&mut store, revert(4)).unwrap();
     assert_eq!(measured(&store), (4, 2));

@@ -206,7 +206,7 @@ fn expired_keys_leave_room_in_their_bucket() {
         create(1_000, "cleo", number).unwrap();
     }
     let refused = create(1_999, "ana", 0);
-    assert!(matches!(refused, Err(MetadataError::Refused(_))));
+    std::assert_matches!(refused, Err(MetadataError::Refused(_)));
     create(2_000, "ana", 0).unwrap();
 }
 
@@ -344,7 +344,7 @@ fn deleted_user_leaves_no_row() {
     change(&mut store, put_login("ana", 0, "1", None)).unwrap();
     let delete = || UserChange::DeleteUser { user: "ana".into() };
     let refused = change(&mut store, delete());
-    assert!(matches!(refused, Err(MetadataError::Refused(_))));
+    std::assert_matches!(refused, Err(MetadataError::Refused(_)));
     let (bucket, user) = ("own".into(), None);
     change(&mut store, UserChange::SetBucketOwner { bucket, user }).unwrap();
     assert_eq!(rights(&store, "laptop", "own"), Ok(Rights::default()));

@@ -164,10 +164,7 @@ fn next_node_waits_until_logs_and_copies_are_complete() {
     world.report(2).behind = 65;
     world.assert_waits(&restart_at(3, true, &[]), "65 blocks of n2");
     world.report(2).behind = 64;
-    assert!(matches!(
-        world.next(&restart_at(3, true, &[])),
-        Step::Advance(_)
-    ));
+    std::assert_matches!(world.next(&restart_at(3, true, &[])), Step::Advance(_));
     world.report(3).behind = u64::MAX;
     world.assert_waits(
         &restart_at(3, true, &[]),
@@ -180,10 +177,10 @@ fn next_node_waits_until_logs_and_copies_are_complete() {
     world.assert_waits(&restart_at(3, true, &[]), "n3 is not responding");
     // The node has left the cluster permanently.
     world.entries.pop();
-    assert!(matches!(
+    std::assert_matches!(
         world.next(&restart_at(3, true, &[])),
         Step::Advance(RollingRestart { now: None, .. })
-    ));
+    );
 }
 
 #[test]
