@@ -146,6 +146,10 @@ fn paused_follower_starts_again_after_objects_are_deleted() {
             world.create_cluster(3).await;
             let bucket = bucket_in(&world, shard).await;
             fill(&world, bucket, 0..130).await;
+            // A replica of less than 1 MiB is never discarded.
+            let has_all = || objects(&world, "n3", shard) == 130;
+            let lag = world.wait_until("n3 has all objects", has_all).await;
+            assert!(lag < Duration::from_secs(1), "{lag:?}");
             set_free(&world, "n3", EXHAUSTED).await;
             fill(&world, bucket, 130..200).await;
             sleep(Duration::from_secs(40)).await;
