@@ -15,12 +15,12 @@ from email import message_from_bytes, policy
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-import trustme
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
 from ports import free_port
 from serving import serving
+from web_pki import WebAuthority
 
 DOMAIN = "example.test"
 """Each name in this domain has the address 127.0.0.1. Other names do not exist."""
@@ -28,7 +28,7 @@ DOMAIN = "example.test"
 
 class Outside:
     def __init__(self):
-        self._authority = trustme.CA()
+        self._authority = WebAuthority()
         self._stack = ExitStack()
         self.authorities = Path(self._stack.enter_context(tempfile.TemporaryDirectory()), "authority.pem")
         self._authority.cert_pem.write_to_path(str(self.authorities))

@@ -10,7 +10,6 @@ import time
 from contextlib import ExitStack
 
 import pytest
-import trustme
 from aioquic.quic.configuration import QuicConfiguration
 from aioquic.quic.connection import QuicConnection
 from playwright.sync_api import sync_playwright
@@ -21,6 +20,7 @@ from multiplexed import Http2, Http3
 from samples import KIB, MIB, SIZES, bytes_of
 from site_passwords import CREDENTIALS, protected
 from test_https import PAGE, HttpsHome
+from web_pki import WebAuthority
 
 SITE, APP, FUNCTION, S3 = (f"{name}.example.org" for name in ("site", "app", "probe", "site.s3"))
 LARGE = 3 * MIB + 5
@@ -79,7 +79,7 @@ asyncio.run(main())
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     """A site, an application, a function and S3 under one certificate."""
-    directory, authority = tmp_path_factory.mktemp("versions"), trustme.CA()
+    directory, authority = tmp_path_factory.mktemp("versions"), WebAuthority()
     certificate = authority.issue_cert("*.example.org", "*.s3.example.org")
     certificate.private_key_and_cert_chain_pem.write_to_path(directory / "all.pem")
     (directory / "app.tar").write_bytes(archive({"app.py": SERVER}))

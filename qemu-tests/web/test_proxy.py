@@ -13,7 +13,6 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
-import trustme
 from h2.settings import SettingCodes
 
 import proxy_cases as cases
@@ -27,6 +26,7 @@ from ports import free_port
 from samples import MIB, bytes_of
 from test_https import HttpsHome
 from variants import long
+from web_pki import WebAuthority
 
 APP, RPC, DAV, PART = (f"{name}.example.org" for name in ("app", "rpc", "dav", "part"))
 SERVERS = REPOSITORY / "qemu-tests/servers"
@@ -64,7 +64,7 @@ class WebCluster(Cluster):
 
 @pytest.fixture(scope="module")
 def tls(tmp_path_factory):
-    directory, authority = tmp_path_factory.mktemp("tls"), trustme.CA()
+    directory, authority = tmp_path_factory.mktemp("tls"), WebAuthority()
     files = SimpleNamespace(root=directory / "root.pem", certificate=directory / "all.pem")
     authority.cert_pem.write_to_path(files.root)
     authority.issue_cert("*.example.org").private_key_and_cert_chain_pem.write_to_path(files.certificate)
