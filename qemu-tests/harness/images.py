@@ -303,7 +303,8 @@ def nodejs() -> Path:
         command=["node"],
         ports=[],
         users={"node": (1000, "/home/node")},
-        environment=["LD_LIBRARY_PATH=/usr/local/lib"],  # The loader needs /proc to resolve $ORIGIN.
+        # The loader needs /proc to resolve $ORIGIN, and OpenSSL would look in conda's prefix.
+        environment=["LD_LIBRARY_PATH=/usr/local/lib", "OPENSSL_CONF=/dev/null"],
     )
 
 
