@@ -10,9 +10,12 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 
 import pytest
 from botocore.exceptions import SSLError
+from cryptography import x509
+from cryptography.x509.verification import PolicyBuilder, Store
 
 from authority import Authority
 from browser import browse, connect
@@ -90,6 +93,14 @@ def s3(home, root):
 def test_local_ca_never_repeats_a_serial_number(home, root):
     hosts = ["nas.local", "nas.lan", "localhost", "127.0.0.1"]
     assert len({home.browse(host, root)[2]["serialNumber"] for host in hosts}) == len(hosts)
+
+
+@pytest.mark.parametrize("name", [x509.DNSName("nas.local"), x509.IPAddress(ip_address("127.0.0.1"))], ids=str)
+def test_local_ca_follows_the_rules_of_the_web_pki(home, root, name):
+    with connect(home.https_port, str(name.value), ssl.create_default_context(cafile=root)) as tls:
+        certificate = x509.load_der_x509_certificate(tls.getpeercert(binary_form=True))
+    policy = PolicyBuilder().store(Store(x509.load_pem_x509_certificates(root.read_bytes())))
+    assert policy.build_server_verifier(name).verify(certificate, [])[0] == certificate
 
 
 def test_objects_of_all_sizes_pass_unchanged(s3):
