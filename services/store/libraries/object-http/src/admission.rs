@@ -7,7 +7,7 @@ use crate::access_lists;
 use crate::authentication::Authentication;
 use crate::blocks::Hold;
 use crate::credentials::{ACCESS_LISTS, Authorized, Setting};
-use crate::limits::STALE_RETRIES_MAX;
+use crate::limits::{CONTENDED_RETRIES_MAX, CONTENTION_TIMEOUT, STALE_RETRIES_MAX};
 use crate::metadata::Failure;
 use crate::parsed_request::ParsedRequest;
 use crate::read_through;
@@ -25,6 +25,7 @@ use s3_wire::policy::Policy;
 use s3_wire::sigv4::Verified;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
+use tokio::time::Instant;
 
 /// A successful check, valid at the revision of the admission.
 #[derive(Clone)]
@@ -583,7 +584,11 @@ impl Admission {
     async fn call(&self, operation: Operation, changes: bool) -> Result<Reply, Failure> {
         let metadata = &self.worker.metadata;
         let mut call = Call::from(operation);
-        for attempt in 0..STALE_RETRIES_MAX {
+        let began = Instant::now();
+        for attempt in 0..CONTENDED_RETRIES_MAX {
+            if attempt >= STALE_RETRIES_MAX && began.elapsed() > CONTENTION_TIMEOUT {
+                break;
+            }
             if self.reads_through.get()
                 && let Some(reply) = Box::pin(read_through::prepare(self, &call.operation)).await?
             {

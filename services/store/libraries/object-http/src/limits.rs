@@ -242,6 +242,11 @@ pub const CREDENTIALS_MAX: usize = 1_024;
 pub const POLICIES_BYTES_MAX: usize = 512 * 1024;
 /// How many times a call is retried because keys, buckets or the source of a copy have changed.
 pub const STALE_RETRIES_MAX: u32 = 8;
+/// Concurrent changes of one bucket's settings outdate each other's checks, so one of them can lose
+/// many times in a row. A single call is retried this often, within [`CONTENTION_TIMEOUT`].
+pub(crate) const CONTENDED_RETRIES_MAX: u32 = 100;
+/// After this time, only [`STALE_RETRIES_MAX`] applies.
+pub(crate) const CONTENTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a read is retried while metadata has no leader: as long as the bus waits for a service
 /// that restarts.
 pub const UNAVAILABLE_TIMEOUT: Duration = Duration::from_millis(protocol::bus::RESTART_TIMEOUT_MS);
