@@ -81,6 +81,13 @@ impl Placement {
     pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
         self.applications.iter().find(|one| one.name == name)
     }
+
+    /// Like [`Placement::of`], but only once the application's node has reported this definition or
+    /// a later one. Until then, the state and the standbys are those of an earlier definition.
+    pub(super) fn of_definition(&self, server: &Server) -> Option<&ApplicationStatus> {
+        let serial = server.volume.unwrap_or_default().serial;
+        self.of(&server.name).filter(|one| one.serial >= serial)
+    }
 }
 
 impl Installer<'_> {
@@ -344,14 +351,9 @@ impl Installer<'_> {
         self.publish(&server, true)?;
         self.commit(&server)?;
         self.apply(&server)?;
-        let (serial, until) = (
-            server.volume.unwrap_or_default().serial,
-            Instant::now() + APPLICATION_TIMEOUT,
-        );
-        let has_grown = |all: Placement| {
-            all.of(name)
-                .is_some_and(|one| one.is_serving && one.serial >= serial)
-        };
+        let until = Instant::now() + APPLICATION_TIMEOUT;
+        let has_grown =
+            |all: Placement| all.of_definition(&server).is_some_and(|one| one.is_serving);
         while !Placement::fetch(self.data).is_ok_and(has_grown) {
             if until < Instant::now() {
                 return Err(Error::GrowthPending(name.into()));
@@ -366,7 +368,6 @@ impl Installer<'_> {
     /// Waits until the other nodes can run the application and forward its clients, and reports
     /// which of them can.
     pub(super) fn wait_for_standbys(&self, server: &Server) -> String {
-        let name = &server.name;
         if !server.places.is_anywhere() {
             return self.wait_until_placed(server);
         }
@@ -379,10 +380,8 @@ impl Installer<'_> {
         let (mut until, mut standbys) = (Instant::now() + STANDBY_TIMEOUT, Vec::new());
         while standbys.len() < others && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
-            if let Some(found) = Placement::fetch(self.data)
-                .ok()
-                .as_ref()
-                .and_then(|all| all.of(name))
+            if let Ok(all) = Placement::fetch(self.data)
+                && let Some(found) = all.of_definition(server)
             {
                 standbys = found
                     .standbys
@@ -511,3 +510,27 @@ pub(crate) fn mounted_volume(
 
 /// The major device number of loop devices.
 const LOOP_MAJOR: u32 = 7;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standbys_of_an_earlier_definition_do_not_count() {
+        let placement: Placement = serde_json::from_value(json!({
+            "applications": [{
+                "name": "blog", "node": "n0", "is_serving": true, "serial": 2,
+                "standbys": [["n1", true]], "last_failover": null,
+            }],
+            "copies": 3, "zones": 3,
+        }))
+        .unwrap();
+        let is_reported = |serial| {
+            let mut server = Server::default();
+            server.name = "blog".into();
+            server.volume.get_or_insert_default().serial = serial;
+            placement.of_definition(&server).is_some()
+        };
+        assert_eq!([1, 2, 3].map(is_reported), [true, true, false]);
+    }
+}

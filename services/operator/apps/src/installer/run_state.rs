@@ -147,12 +147,12 @@ pub(super) fn describe_stopped(server: &Server) -> String {
 /// Waits until the node of a replicated application has this revision. A node reports a new
 /// generation only after the processes of the previous one have exited.
 fn wait_for_node(data: &Path, server: &Server, must_serve: bool, until: Instant) -> Result<()> {
-    let Some(volume) = server.volume else {
+    if server.volume.is_none() {
         return Ok(());
-    };
+    }
     let is_applied = |all: Placement| {
-        all.of(&server.name)
-            .is_some_and(|one| one.serial >= volume.serial && (one.is_serving || !must_serve))
+        all.of_definition(server)
+            .is_some_and(|one| one.is_serving || !must_serve)
     };
     while !Placement::fetch(data).is_ok_and(is_applied) {
         if until < Instant::now() {

@@ -34,7 +34,7 @@ impl Installer<'_> {
         let until = Instant::now() + READY_TIMEOUT;
         while Instant::now() < until {
             if let Ok(all) = Placement::fetch(self.data)
-                && let Some(found) = all.of(&server.name).filter(|one| one.is_serving)
+                && let Some(found) = all.of_definition(server).filter(|one| one.is_serving)
                 && let Some(node) = &found.node
                 && allowed.iter().any(|(one, _)| one == node)
             {
