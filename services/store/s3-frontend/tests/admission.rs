@@ -60,6 +60,20 @@ fn invalid_signatures_are_refused() {
 }
 
 #[test]
+fn call_outlasts_concurrent_changes_but_not_endless_ones() {
+    let (harness, mut client) = start();
+    harness.metadata.lock().unwrap().races_to_lose = 20;
+    client.put("/bucket/k", b"new").expect(200);
+    assert_eq!(harness.metadata.lock().unwrap().races_to_lose, 0);
+
+    harness.metadata.lock().unwrap().races_to_lose = u32::MAX;
+    let refused = client.put("/bucket/k", b"refused");
+    refused.refused(503, "ServiceUnavailable");
+    harness.metadata.lock().unwrap().races_to_lose = 0;
+    assert_eq!(client.get("/bucket/k").expect(200).body, b"new");
+}
+
+#[test]
 fn key_has_exactly_its_rights() {
     let (harness, mut root) = start();
     root.put("/other", b"").expect(200);

@@ -32,6 +32,8 @@ pub struct MetadataState {
     pub calls: BTreeMap<&'static str, u64>,
     /// The maximum number of entries in one page, to test paging.
     pub page_max: u32,
+    /// The number of further calls that a concurrent change outdates just before they arrive.
+    pub races_to_lose: u32,
     /// All buckets encrypt by default.
     encrypts: bool,
 }
@@ -52,6 +54,7 @@ impl MetadataState {
             now_ms: 1_700_000_000_123,
             calls: BTreeMap::new(),
             page_max: PAGE_MAX,
+            races_to_lose: 0,
             encrypts: false,
         };
         state.add_key(ROOT_KEY, ROOT_SECRET, true);
@@ -159,6 +162,10 @@ impl MetadataState {
     pub fn answer(&mut self, call: Call) -> Answer {
         *self.calls.entry(kind(&call.operation)).or_default() += 1;
         let revision = call.revision & !Call::ONE_BUCKET;
+        if revision != 0 && self.races_to_lose > 0 {
+            self.races_to_lose -= 1;
+            self.revision += 1;
+        }
         let stale = revision != 0 && revision != self.revision;
         let result = if stale {
             Err(MetadataError::Stale)
