@@ -325,8 +325,9 @@ impl Group {
 
     /// Waits until the group stops, and returns the reason.
     pub(super) async fn wait_for_exit(&self) -> Error {
-        let mut metrics = self.raft.server_metrics();
-        while metrics.changed().await.is_ok() {}
+        // Unlike the metrics, this channel does not change with each append.
+        let mut vote = self.raft.watch_vote_progress();
+        while vote.changed().await.is_ok() {}
         let metrics = self.raft.metrics();
         let state = metrics.borrow_watched().running_state.clone();
         match state {

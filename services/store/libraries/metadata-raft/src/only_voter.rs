@@ -26,35 +26,43 @@ pub(super) async fn run(data_dir: &DataDir, groups: &[Rc<Group>], others: &Other
     join_all(groups.iter().map(|group| follow_voters(data_dir, group))).await;
 }
 
-async fn retry(write: impl Fn() -> Result<(), Error>) {
-    while let Err(error) = write() {
-        runtime::warn!("cannot record the voters: {error}");
+async fn retry<T>(write: impl Fn() -> Result<T, Error>) -> T {
+    loop {
+        match write() {
+            Ok(result) => return result,
+            Err(error) => runtime::warn!("cannot record the voters: {error}"),
+        }
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 fn record_all(data_dir: &DataDir, groups: &[Rc<Group>]) -> Result<(), Error> {
     for group in groups {
-        record(data_dir, group)?;
+        data_dir.set_only_voter(group.number(), is_only_voter(group))?;
     }
     data_dir.set_voters_recorded()
 }
 
-fn record(data_dir: &DataDir, group: &Group) -> Result<(), Error> {
+fn is_only_voter(group: &Group) -> bool {
     let metrics = group.raft.server_metrics();
     let members = metrics.borrow_watched().membership_config.clone();
     // A founder that rejoins replays the entries from the time when it was the only voter.
     let is_current = group.loss_reason().is_none() || group.is_loss_accepted();
-    data_dir.set_only_voter(
-        group.number(),
-        is_current && members.voter_ids().eq([group.node]),
-    )
+    is_current && members.voter_ids().eq([group.node])
 }
 
+/// The metrics change with each append, so the disk is accessed only if the result has changed.
 async fn follow_voters(data_dir: &DataDir, group: &Group) {
-    let mut metrics = group.raft.server_metrics();
+    let (mut metrics, mut recorded) = (group.raft.server_metrics(), None);
     loop {
-        retry(|| record(data_dir, group)).await;
+        if recorded != Some(is_only_voter(group)) {
+            let record = || {
+                let is_only = is_only_voter(group);
+                data_dir.set_only_voter(group.number(), is_only)?;
+                Ok(is_only)
+            };
+            recorded = Some(retry(record).await);
+        }
         if metrics.changed().await.is_err() {
             return;
         }
