@@ -77,6 +77,8 @@ pub(crate) struct Disk {
     jobs: Cell<u64>,
     pending: RefCell<PendingJobs>,
     timer_set: Cell<bool>,
+    /// The last log job that `hung_disk.rs` has found to be overdue.
+    pub(super) overdue_job: Cell<Option<u64>>,
     /// Key ranges that are known to be empty.
     pub(super) gaps: RefCell<Gaps>,
     /// The permits for reads and commands on other threads.
@@ -164,6 +166,7 @@ impl Disk {
             jobs: Cell::new(0),
             pending: RefCell::default(),
             timer_set: Cell::new(false),
+            overdue_job: Cell::new(None),
             gaps: RefCell::default(),
             permits: Permits::default(),
             activity: Activity::default(),

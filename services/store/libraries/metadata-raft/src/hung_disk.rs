@@ -1,8 +1,9 @@
-//! Hands over the leadership when this node's disk hangs.
+//! Keeps the shards from relying on this node while its disk hangs.
 //!
 //! A leader with a hung disk still sends heartbeats, so its followers hold no election, but its
-//! shards stop as soon as one of their steps needs the disk. The handover needs no disk access on
-//! this node.
+//! shards stop as soon as one of their steps needs the disk. So it hands over the leadership, which
+//! needs no disk access on this node. A follower stops acknowledging heartbeats, so that its
+//! leaders treat it as unreachable.
 
 use super::disk::Disk;
 use super::group::Group;
@@ -35,6 +36,7 @@ pub(crate) async fn watch(
             false => 0,
         };
         if checks >= CHECKS_MAX {
+            disk.overdue_job.set(oldest);
             // Concurrently, because each group may have to revoke read leases first.
             futures_util::future::join_all(groups.iter().map(|group| group.resign())).await;
         } else {
@@ -80,6 +82,17 @@ impl Group {
         let raft_id = *voters.max_by_key(|raft_id| stored(raft_id))?;
         let peer = self.peers().remove(&raft_id)?;
         Some((raft_id, self.peer_links.name(raft_id, &peer.name)))
+    }
+
+    /// Fails while the disk hangs. openraft would acknowledge a heartbeat, because it needs no write.
+    pub(super) fn ensure_disk_responds(&self) -> Result<(), Error> {
+        let disk = &self.shard.disk;
+        match disk.overdue_job.get() {
+            Some(job) if disk.oldest_awaited_job() == Some(job) => {
+                Err(Error::Raft("the disk does not respond".into()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails after this node has resigned, until its disk responds again. openraft cannot redirect

@@ -84,6 +84,8 @@ impl Group {
         };
         if !matches!(answer, AppendResponse::HigherVote(_)) {
             self.last_accepted.set(Some(received));
+            // Only now, because a follower that has not heard its leader would stand for election.
+            self.ensure_disk_responds()?;
         }
         encode(&answer)
     }

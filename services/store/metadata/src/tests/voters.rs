@@ -1,4 +1,4 @@
-//! Tests the replacement of voters that are dead or whose disk is full.
+//! Tests the replacement of voters that are dead, or whose disk hangs or is full.
 
 use super::*;
 use metadata_raft::{Consensus, Group};
@@ -82,6 +82,41 @@ fn voters_are_replaced_when_a_whole_home_is_off() {
         let is_replaced = || (0..4).all(|shard| votes(&world, "n5", shard));
         let time = world.wait_until("n5 votes", is_replaced).await;
         assert!(time < Duration::from_secs(45), "{time:?}");
+    });
+}
+
+#[test]
+fn follower_with_a_hung_disk_is_unreachable_and_then_replaced() {
+    World::run(1, 2, |world| async move {
+        world.create_cluster(3).await;
+        world.join("n4", "zone-4", 1).await;
+        let bucket = bucket_in(&world, 1).await;
+        sleep(Duration::from_secs(30)).await;
+        let (leader, voters) = world.voters(1).unwrap();
+        let leads_nothing = |node: &&String| (0..2).all(|one| world.leader(one).unwrap() != **node);
+        let hung = voters.iter().find(leads_nothing).unwrap();
+        let hung_id = world.node(hung).parts.store.raft_id();
+        let (shard, term) = (group(&world, &leader, 1), group(&world, &leader, 1).term());
+        let is_reachable = || shard.members().unwrap().reachable.contains(&hung_id);
+        assert!(is_reachable());
+
+        world.node(hung).parts.store.hang_log();
+        let write = |value| world.call(&leader, put(bucket, "k", value, Precondition::None));
+        write(1).await.unwrap();
+        let time = world
+            .wait_until("it is unreachable", || !is_reachable())
+            .await;
+        assert!(time < Duration::from_secs(8), "{time:?}");
+        write(2).await.unwrap();
+        assert_eq!(shard.term(), term);
+
+        sleep(Duration::from_secs(280)).await;
+        let is_replaced = || {
+            let voters = world.voters(1);
+            voters.is_some_and(|(_, voters)| voters.len() == 3 && !voters.contains(hung))
+        };
+        world.wait_until("it is replaced", is_replaced).await;
+        write(3).await.unwrap();
     });
 }
 
