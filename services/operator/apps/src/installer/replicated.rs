@@ -6,6 +6,7 @@
 
 mod data_transfer;
 mod files;
+mod placement;
 mod places;
 pub(super) mod records;
 mod remote_trial;
@@ -19,6 +20,7 @@ pub(crate) mod sync;
 mod unstarted;
 
 pub(super) use data_transfer::{Import, confirm_import};
+pub(crate) use placement::Placement;
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
 use crate::confinement::VOLUME_DEVICES;
@@ -30,13 +32,11 @@ use node_client::control::{call_with_progress, connect_for_backup};
 use node_client::local_s3::LocalS3;
 use node_client::output::Output;
 use node_client::running_node::{ServiceList, field, query, refusal};
-use protocol::applications::{ApplicationStatus, VolumeSpec};
+use protocol::applications::VolumeSpec;
 use protocol::volumes::{FILES_PREFIX, bucket_of};
 use records::{Record, Records};
-use serde::Deserialize;
 use serde_json::json;
 use servers::{Installation, Server, State, Storage};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -49,46 +49,10 @@ const APPLICATIONS_MAX_0_3: usize = 24;
 /// How long a command waits for a majority.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a command waits for another node to install a new version, and then for the remaining
-/// nodes, which may be offline.
-const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
-const OTHER_STANDBYS_TIMEOUT: Duration = Duration::from_secs(8);
-
 /// The time for the leader to learn what this node can run.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The result of the node's `placement` command.
-#[derive(Deserialize)]
-pub(crate) struct Placement {
-    applications: Vec<ApplicationStatus>,
-    /// For each replicated application that is in a crash loop: the containers that crash.
-    #[serde(default)]
-    pub(crate) crash_loops: BTreeMap<String, Vec<String>>,
-    /// The load of each application's volume.
-    #[serde(default)]
-    pub(crate) volumes: serde_json::Value,
-    copies: u64,
-    zones: u64,
-}
-
-impl Placement {
-    pub(crate) fn fetch(data: &Path) -> Result<Self> {
-        Ok(serde_json::from_value(query(data, &["placement"])?)?)
-    }
-
-    pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
-        self.applications.iter().find(|one| one.name == name)
-    }
-
-    /// Like [`Placement::of`], but only once the application's node has reported this definition or
-    /// a later one. Until then, the state and the standbys are those of an earlier definition.
-    pub(super) fn of_definition(&self, server: &Server) -> Option<&ApplicationStatus> {
-        let serial = server.volume.unwrap_or_default().serial;
-        self.of(&server.name).filter(|one| one.serial >= serial)
-    }
-}
 
 impl Installer<'_> {
     /// See [`choose_storage`].
@@ -364,41 +328,6 @@ impl Installer<'_> {
         let text = format!("The volume of {name} is now {size}.\n");
         Ok((text, json!({"name": name, "disk_mb": disk_mb})))
     }
-
-    /// Waits until the other nodes can run the application and forward its clients, and reports
-    /// which of them can.
-    pub(super) fn wait_for_standbys(&self, server: &Server) -> String {
-        if !server.places.is_anywhere() {
-            return self.wait_until_placed(server);
-        }
-        let others = self
-            .records()
-            .members()
-            .unwrap_or_default()
-            .len()
-            .saturating_sub(1);
-        let (mut until, mut standbys) = (Instant::now() + STANDBY_TIMEOUT, Vec::new());
-        while standbys.len() < others && Instant::now() < until {
-            std::thread::sleep(POLL_INTERVAL);
-            if let Ok(all) = Placement::fetch(self.data)
-                && let Some(found) = all.of_definition(server)
-            {
-                standbys = found
-                    .standbys
-                    .iter()
-                    .map(|(node, _)| node.clone())
-                    .collect();
-            }
-            if !standbys.is_empty() {
-                until = until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT);
-            }
-        }
-        standbys.sort();
-        match standbys.is_empty() {
-            true => "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n".into(),
-            false => format!("Its data is replicated. If this node fails, it restarts on {}.\n", standbys.join(" or ")),
-        }
-    }
 }
 
 /// Checks that a requested replicated volume is supported. A new application gets one by
@@ -510,27 +439,3 @@ pub(crate) fn mounted_volume(
 
 /// The major device number of loop devices.
 const LOOP_MAJOR: u32 = 7;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn standbys_of_an_earlier_definition_do_not_count() {
-        let placement: Placement = serde_json::from_value(json!({
-            "applications": [{
-                "name": "blog", "node": "n0", "is_serving": true, "serial": 2,
-                "standbys": [["n1", true]], "last_failover": null,
-            }],
-            "copies": 3, "zones": 3,
-        }))
-        .unwrap();
-        let is_reported = |serial| {
-            let mut server = Server::default();
-            server.name = "blog".into();
-            server.volume.get_or_insert_default().serial = serial;
-            placement.of_definition(&server).is_some()
-        };
-        assert_eq!([1, 2, 3].map(is_reported), [true, true, false]);
-    }
-}

@@ -4,8 +4,9 @@
 use super::{Definition, Error};
 use crate::Result;
 use crate::installer::Installer;
+use crate::installer::replicated::POLL_INTERVAL;
+use crate::installer::replicated::placement::STANDBY_TIMEOUT;
 use crate::installer::replicated::records::Records;
-use crate::installer::replicated::{POLL_INTERVAL, STANDBY_TIMEOUT};
 use backup_repository::SERVICE_RECORD_PREFIX;
 use console::report::Report;
 use node_client::output::Output;
