@@ -240,9 +240,10 @@ def test_rights_follow_the_application(cluster, tmp_path):
     assert output(address, fetch) == "index.html"
     third.wait_for_status("can lose 1000 ms of acknowledged writes")
     third.run_json("withdraw", "front", "--use", "back")
-    wait_until(lambda: shell(address, fetch)[0], 60, "the node that runs it applies the change")
+    assert shell(address, fetch)[0], "the node that runs it has applied the change"
     for name in ("front", "back"):
         first.run_json("uninstall", name)
+        assert not [home.name for home in cluster if home.services().get(name, {}).get("pid")]
 
 
 def test_udp_is_forwarded_from_another_node_and_follows_a_move(cluster, tmp_path):

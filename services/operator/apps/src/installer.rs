@@ -338,6 +338,9 @@ impl<'a> Installer<'a> {
             .and_then(|()| self.commit(&server));
         let applied = committed.and_then(|()| self.apply(&server));
         applied.and(self.end_login_change(name))?;
+        if server.volume.is_some() {
+            self.wait_until_withdrawn(&server)?;
+        }
         let text = format!("{name} is now allowed to:\n{}", server.rights());
         Ok((text, json!({"name": name, "withdrawn": right})))
     }
@@ -375,8 +378,12 @@ impl<'a> Installer<'a> {
         if server.volume.is_some() {
             self.change.remove_files(&server)?;
             let bucket = protocol::volumes::bucket_of(name);
+            let outcome = match self.wait_until_removed(name)? {
+                true => " from all nodes",
+                false => ", but some nodes still have its files",
+            };
             let text = format!(
-                "Removed {name} from all nodes. Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"
+                "Removed {name}{outcome}. Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"
             );
             return Ok((
                 text,

@@ -8,6 +8,7 @@ use super::replicated::Placement;
 use super::{APPLICATION_TIMEOUT, Installer, watch};
 use crate::commands::list::crash_loops;
 use crate::commands::logs::container_tail;
+use crate::commands::services::report_running;
 use crate::flush::wait_for_write_lag;
 use crate::progress::notice;
 use crate::running_application::{call, wait};
@@ -45,7 +46,8 @@ impl Installer<'_> {
                     return Err(Error::UnchangedAndFailing(name.clone()));
                 }
                 let text = format!("{name} is up to date. Nothing was restarted.\n");
-                Ok(Some((text, self.report(&old).1)))
+                let (_, fields) = report_running(name, old.listen.iter().map(|one| one.range));
+                Ok(Some((text, fields)))
             }
             Difference::Containers(names) => {
                 self.delete_key(new)?;

@@ -8,6 +8,7 @@ use crate::{Error, Result};
 use containers::requests::Request;
 use node_client::running_node::{ServiceList, field};
 use protocol::inspect::IDLE;
+use protocol::schedule::REPORT_INTERVAL_MS;
 use servers::Server;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,10 @@ impl Installer<'_> {
     fn wait_recovered(&self, old: &Server) -> Result<()> {
         notice("Waiting until the previous version runs again.\n");
         let begin = Instant::now();
+        if old.volume.is_some() {
+            // After a short trial, the leader may still have a report from before it.
+            std::thread::sleep(Duration::from_millis(2 * REPORT_INTERVAL_MS));
+        }
         while !self.has_restarted(old)? {
             if find(self.data, &old.name)? != *old {
                 return Ok(());

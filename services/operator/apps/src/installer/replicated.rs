@@ -317,12 +317,9 @@ impl Installer<'_> {
         self.apply(&server)?;
         let until = Instant::now() + APPLICATION_TIMEOUT;
         let has_grown =
-            |all: Placement| all.of_definition(&server).is_some_and(|one| one.is_serving);
-        while !Placement::fetch(self.data).is_ok_and(has_grown) {
-            if until < Instant::now() {
-                return Err(Error::GrowthPending(name.into()));
-            }
-            std::thread::sleep(POLL_INTERVAL);
+            |all: &Placement| all.of_definition(&server).is_some_and(|one| one.is_serving);
+        if !Placement::wait(self.data, until, has_grown) {
+            return Err(Error::GrowthPending(name.into()));
         }
         let size = protocol::units::format_mebibytes(disk_mb);
         let text = format!("The volume of {name} is now {size}.\n");

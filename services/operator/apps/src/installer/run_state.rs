@@ -147,20 +147,14 @@ pub(super) fn describe_stopped(server: &Server) -> String {
 /// Waits until the node of a replicated application has this revision. A node reports a new
 /// generation only after the processes of the previous one have exited.
 fn wait_for_node(data: &Path, server: &Server, must_serve: bool, until: Instant) -> Result<()> {
-    if server.volume.is_none() {
-        return Ok(());
-    }
-    let is_applied = |all: Placement| {
+    let is_applied = |all: &Placement| {
         all.of_definition(server)
             .is_some_and(|one| one.is_serving || !must_serve)
     };
-    while !Placement::fetch(data).is_ok_and(is_applied) {
-        if until < Instant::now() {
-            return Err(Error::ChangePending(server.name.clone()));
-        }
-        std::thread::sleep(POLL_INTERVAL);
+    match server.volume.is_none() || Placement::wait(data, until, is_applied) {
+        true => Ok(()),
+        false => Err(Error::ChangePending(server.name.clone())),
     }
-    Ok(())
 }
 
 fn time_left(until: Instant) -> Duration {

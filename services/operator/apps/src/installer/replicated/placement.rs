@@ -1,8 +1,8 @@
 //! Where the replicated applications run, and waits until a change has reached those nodes.
 
 use super::POLL_INTERVAL;
-use crate::Result;
 use crate::installer::Installer;
+use crate::{Error, Result};
 use node_client::running_node::query;
 use protocol::applications::ApplicationStatus;
 use serde::Deserialize;
@@ -15,6 +15,10 @@ use std::time::{Duration, Instant};
 /// nodes, which may be offline.
 pub(super) const STANDBY_TIMEOUT: Duration = Duration::from_secs(20);
 const OTHER_STANDBYS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a command waits for the other nodes to withdraw a right, or to remove an application.
+/// That includes the failover from a node that has just failed.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of the node's `placement` command.
 #[derive(Deserialize)]
@@ -33,6 +37,21 @@ pub(crate) struct Placement {
 impl Placement {
     pub(crate) fn fetch(data: &Path) -> Result<Self> {
         Ok(serde_json::from_value(query(data, &["placement"])?)?)
+    }
+
+    /// Polls until `condition` holds. Returns false if it still does not at `until`.
+    pub(in crate::installer) fn wait(
+        data: &Path,
+        until: Instant,
+        mut condition: impl FnMut(&Self) -> bool,
+    ) -> bool {
+        while !Self::fetch(data).is_ok_and(|all| condition(&all)) {
+            if until < Instant::now() {
+                return false;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        true
     }
 
     pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
@@ -64,11 +83,13 @@ impl Installer<'_> {
             .len()
             .saturating_sub(1);
         let (mut until, mut standbys) = (Instant::now() + STANDBY_TIMEOUT, Vec::new());
+        let mut is_reported = others == 0;
         while standbys.len() < others && Instant::now() < until {
             std::thread::sleep(POLL_INTERVAL);
             if let Ok(all) = Placement::fetch(self.data)
                 && let Some(found) = all.of_definition(server)
             {
+                is_reported = true;
                 standbys = found
                     .standbys
                     .iter()
@@ -81,9 +102,43 @@ impl Installer<'_> {
         }
         standbys.sort();
         match standbys.is_empty() {
+            true if !is_reported => "Its data is in the store, but its node has not reported this version yet; see `trousseau status`.\n".into(),
             true => "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n".into(),
-            false => format!("Its data is replicated. If this node fails, it restarts on {}.\n", standbys.join(" or ")),
+            false => format!("Its data is replicated. If its node fails, it restarts on {}.\n", standbys.join(" or ")),
         }
+    }
+
+    /// Waits until no node runs an earlier definition, which may have more rights. No node can start
+    /// one any more, because its volume would not open.
+    pub(in crate::installer) fn wait_until_withdrawn(&self, server: &Server) -> Result<()> {
+        let is_withdrawn = |all: &Placement| {
+            let has_no_node = all.of(&server.name).is_none_or(|one| one.node.is_none());
+            has_no_node || all.of_definition(server).is_some()
+        };
+        match self.wait_unlocked(is_withdrawn)? {
+            true => Ok(()),
+            false => Err(Error::ChangePending(server.name.clone())),
+        }
+    }
+
+    /// Waits until the nodes that are online have removed an application. Returns false if only
+    /// standbys still have it.
+    pub(in crate::installer) fn wait_until_removed(&self, name: &str) -> Result<bool> {
+        let mut is_serving = true;
+        let is_removed = self.wait_unlocked(|all| {
+            is_serving = all.of(name).is_some_and(|one| one.is_serving);
+            all.of(name).is_none()
+        })?;
+        match is_serving {
+            true => Err(Error::ChangePending(name.into())),
+            false => Ok(is_removed),
+        }
+    }
+
+    /// Meanwhile, this node must apply the changes of other nodes.
+    fn wait_unlocked(&self, condition: impl FnMut(&Placement) -> bool) -> Result<bool> {
+        let wait = || Placement::wait(self.data, Instant::now() + REMOVAL_TIMEOUT, condition);
+        Ok(self.change.unlocked(wait)?)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `--on-node` and `--in-zone`. Each node decides for itself whether it offers an application.
 
-use super::{POLL_INTERVAL, Placement};
+use super::Placement;
 use crate::installer::Installer;
 use crate::{Error, Result};
 use node_client::running_node::{READY_TIMEOUT, field, query};
@@ -31,18 +31,17 @@ impl Installer<'_> {
     pub(super) fn wait_until_placed(&self, server: &Server) -> String {
         let mut allowed = self.names_and_zones().unwrap_or_default();
         allowed.retain(|(node, zone)| server.places.allows(node, zone));
-        let until = Instant::now() + READY_TIMEOUT;
-        while Instant::now() < until {
-            if let Ok(all) = Placement::fetch(self.data)
-                && let Some(found) = all.of_definition(server).filter(|one| one.is_serving)
-                && let Some(node) = &found.node
-                && allowed.iter().any(|(one, _)| one == node)
-            {
-                return format!("Its data is replicated, and it runs on {node}.\n");
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        let mut node = None;
+        Placement::wait(self.data, Instant::now() + READY_TIMEOUT, |all| {
+            let serving = all.of_definition(server).filter(|one| one.is_serving);
+            node = serving.and_then(|one| one.node.clone());
+            node.take_if(|node| allowed.iter().all(|(one, _)| one != node));
+            node.is_some()
+        });
+        match node {
+            Some(node) => format!("Its data is replicated, and it runs on {node}.\n"),
+            None => "None of its nodes has taken it over yet; see `trousseau status`.\n".into(),
         }
-        "None of its nodes has taken it over yet; see `trousseau status`.\n".into()
     }
 
     /// Those of all members, beginning with this node.
