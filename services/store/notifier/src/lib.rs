@@ -82,8 +82,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         receivers,
         alerts,
     } = settings;
-    let receivers = receivers.iter().map(Receiver::new);
-    let receivers = receivers.collect::<Result<Vec<_>, _>>()?;
+    let receivers = Receiver::all_valid(&receivers);
     let tls = Tls::new(&given.setting("authorities")?).map_err(Error::Tls)?;
     let supervisor = given.finish()?; // An unexpected descriptor is an error.
 

@@ -85,6 +85,14 @@ impl Receiver {
         receiver(settings).ok_or_else(|| Error::Receiver(settings.name.clone()))
     }
 
+    /// Logs and skips the invalid ones, which must not stop the alerts of the others. `node.toml`
+    /// accepts some addresses that mail does not, such as a domain with an underscore.
+    pub(crate) fn all_valid(settings: &[ReceiverSettings]) -> Vec<Self> {
+        let log = |error: &Error| runtime::error!("{error}; nothing is sent to it");
+        let valid = |one| Self::new(one).inspect_err(log).ok();
+        settings.iter().filter_map(valid).collect()
+    }
+
     /// Its name in the node's configuration.
     pub(crate) fn name(&self) -> &str {
         match self {
@@ -197,6 +205,19 @@ mod tests {
             ("from@example.org".into(), 2)
         );
         assert_eq!(c.login, Some(("u".into(), "p:q".into())));
+    }
+
+    #[test]
+    fn invalid_receiver_does_not_stop_the_others() {
+        let settings = [("a", "me@home_lab.example"), ("b", "me@example.org")];
+        let settings = settings.map(|(name, to)| ReceiverSettings {
+            name: name.into(),
+            host: "mail.example.org".into(),
+            target: mail(&[to]),
+            credentials: None,
+        });
+        let valid = Receiver::all_valid(&settings);
+        assert_eq!(Vec::from_iter(valid.iter().map(Receiver::name)), ["b"]);
     }
 
     #[test]
