@@ -303,7 +303,10 @@ impl Parts {
         self.spawn(async |service| service.block_layout.run().await);
         self.spawn(async |service| cluster::volume_reserve::run(&service).await);
         self.spawn(async |service| service.service_schedule.run().await);
-        self.spawn(async |service| service.service_schedule.app_spawner.connect().await);
+        self.spawn(async |service| {
+            let app_spawner = &service.service_schedule.app_spawner;
+            app_spawner.connect(&service.proposer).await;
+        });
         self.spawn(async |service| service.health.run().await);
         self.spawn(async |service| service.health.damage.run().await);
         self.spawn(async |service| service.sweep.clone().answer_inquiries().await);

@@ -3,7 +3,7 @@
 
 use super::{LOCAL_TIMEOUT, ServiceSchedule};
 use crate::error::refused;
-use crate::proposer::Failure;
+use crate::proposer::{Failure, Proposer};
 use protocol::Conversation;
 use protocol::applications::{Activity, Applications, Assignment, LocalApplications};
 use protocol::cluster::NodeKey;
@@ -13,7 +13,7 @@ use protocol::schedule::Report;
 use runtime::{Bus, Client};
 use std::cell::RefCell;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// The interval between checks of the connection.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,13 +35,13 @@ impl AppSpawner {
     /// Keeps the connection open until the service ends. This is a separate task: while
     /// `app-spawner` is not running, the bus holds each request for several seconds, which would
     /// delay reports.
-    pub(crate) async fn connect(&self) {
+    pub(crate) async fn connect(&self, proposer: &Proposer) {
         loop {
             if self.client().is_none() {
                 let channel = self.bus.open("app-spawner", Applications::NAME).await;
                 self.client.replace(channel.ok().map(Client::over));
             }
-            sleep(RECONNECT_INTERVAL).await;
+            proposer.tick(RECONNECT_INTERVAL).await;
         }
     }
 
