@@ -2,8 +2,9 @@
 
 use crate::receivers::MailRelay;
 use crate::starttls::{self, Upgraded};
-use lettre::message::Mailbox;
-use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::address::Envelope;
+use lettre::message::header::{self, ContentType, HeaderName, HeaderValue};
+use lettre::message::{Mailbox, Mailboxes};
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::extension::ClientId;
@@ -13,6 +14,7 @@ use runtime::Bus;
 
 /// The authentication mechanisms that lettre supports and relays offer over TLS.
 const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
+const FALLBACK_DOMAIN: &str = "trousseau.invalid";
 
 /// Sends one mail; returns once the relay has accepted it for every recipient.
 /// # Errors
@@ -25,7 +27,8 @@ pub(crate) async fn send(
     subject: &str,
     text: &str,
 ) -> Result<(), String> {
-    let message = compose(relay, subject, text)?;
+    let message = compose(relay, subject, text);
+    let message = message.map_err(|error| format!("cannot compose the mail: {error}"))?;
     let mut stream = OutsideStream::connect(bus, dial_kind, &relay.name).await?;
     let stream: Box<dyn AsyncTokioStream> = if relay.uses_starttls {
         let requested = starttls::request(&mut stream).await;
@@ -51,28 +54,39 @@ pub(crate) async fn send(
 }
 
 /// Builds the mail. lettre adds the date and the MIME version, and encodes and folds the headers.
-fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, String> {
+fn compose(relay: &MailRelay, subject: &str, text: &str) -> Result<Message, lettre::error::Error> {
+    let sender = |address| Mailbox::new(Some("Trousseau".into()), address);
     // Tells recipients not to answer with an out-of-office reply (RFC 3834).
     let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
     let mut message = Message::builder()
+        .envelope(Envelope::new(Some(relay.from.clone()), relay.to.clone())?)
         .message_id(Some(message_id(&relay.from)))
-        .from(Mailbox::new(Some("Trousseau".into()), relay.from.clone()))
+        // The builder needs a sender that it can parse. It refuses a domain with an underscore.
+        .from(sender(Address::new_dangerous("node", FALLBACK_DOMAIN)))
         // Mail clients decode words that begin with `=?` (RFC 2047), possibly into a line feed.
         .subject(subject.replace("=?", "= ?"))
         .raw_header(HeaderValue::new(automatic, "auto-generated".into()))
-        .header(ContentType::TEXT_PLAIN);
-    for to in &relay.to {
-        message = message.to(Mailbox::new(None, to.clone()));
-    }
-    let message = message.body(text.to_owned());
-    message.map_err(|error| format!("cannot compose the mail: {error}"))
+        .header(ContentType::TEXT_PLAIN)
+        .body(text.to_owned())?;
+    let from = Mailboxes::from(sender(relay.from.clone()));
+    let to = Mailboxes::from_iter(relay.to.iter().cloned().map(Mailbox::from));
+    message.headers_mut().set(header::From::from(from));
+    message.headers_mut().set(header::To::from(to));
+    Ok(message)
+}
+
+/// Like lettre's parser, but accepts underscores in the domain, as `node.toml` does.
+pub(crate) fn parse_address(text: &str) -> Option<Address> {
+    let (user, domain) = text.rsplit_once('@')?;
+    Address::new(user, domain.replace('_', "x")).ok()?;
+    Some(Address::new_dangerous(user, domain))
 }
 
 /// A random identifier in the domain of the sender (RFC 5322, 3.6.4), which must be ASCII.
 fn message_id(sender: &Address) -> String {
     let random: [u8; 16] = runtime::random();
     let domain = Some(sender.domain()).filter(|domain| domain.is_ascii());
-    let domain = domain.unwrap_or("trousseau.invalid");
+    let domain = domain.unwrap_or(FALLBACK_DOMAIN);
     format!("<{:032x}@{domain}>", u128::from_le_bytes(random))
 }
 
@@ -82,20 +96,39 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The lines of a mail's header.
-    fn header(subject: &str) -> Vec<String> {
+    fn mail(from: &str, to: &[&str], subject: &str) -> Message {
         let relay = MailRelay {
             name: "mail".into(),
             server: "smtp.example.org".try_into().unwrap(),
-            from: "node@example.org".parse().unwrap(),
-            to: vec!["me@example.org".parse().unwrap()],
+            from: parse_address(from).unwrap(),
+            to: to.iter().map(|one| parse_address(one).unwrap()).collect(),
             login: None,
             uses_starttls: false,
         };
-        let mail = compose(&relay, subject, "text").unwrap().formatted();
+        compose(&relay, subject, "text").unwrap()
+    }
+
+    /// The lines of a mail's header.
+    fn header(subject: &str) -> Vec<String> {
+        let mail = mail("node@example.org", &["me@example.org"], subject).formatted();
         let mail = String::from_utf8(mail).unwrap();
         let (header, _) = mail.split_once("\r\n\r\n").unwrap();
         header.split("\r\n").map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn domains_may_have_underscores() {
+        let to = ["me@home_lab.example", "b@example.org"];
+        let mail = mail("node@_a.example", &to, "subject");
+        let envelope = mail.envelope();
+        assert_eq!(envelope.from().unwrap().to_string(), "node@_a.example");
+        assert!(envelope.to().iter().map(Address::to_string).eq(to));
+        let text = String::from_utf8(mail.formatted()).unwrap();
+        assert!(text.contains("From: Trousseau <node@_a.example>\r\n"));
+        assert!(text.contains("To: me@home_lab.example, b@example.org\r\n"));
+        for invalid in ["me", "me@a_b\r\nBcc: c", "me@a_b>", "m e@a_b", "me@"] {
+            assert_eq!(parse_address(invalid), None);
+        }
     }
 
     #[test]

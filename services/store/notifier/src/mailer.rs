@@ -85,7 +85,7 @@ impl Serve<Mail> for Mailer {
 
 impl Mailer {
     async fn send(&self, SendMail { to, subject, text }: SendMail) -> Result<(), String> {
-        let to = vec![to.0.parse().map_err(|_| "the address is invalid")?];
+        let to = vec![mail::parse_address(&to.0).ok_or("the address is invalid")?];
         let relay = MailRelay {
             to,
             ..self.relay.clone()

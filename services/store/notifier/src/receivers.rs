@@ -1,6 +1,7 @@
 //! The configuration of the receivers: webhooks, and mail relays for alerts.
 
 use crate::Error;
+use crate::mail::parse_address;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
@@ -85,8 +86,7 @@ impl Receiver {
         receiver(settings).ok_or_else(|| Error::Receiver(settings.name.clone()))
     }
 
-    /// Logs and skips the invalid ones, which must not stop the alerts of the others. `node.toml`
-    /// accepts some addresses that mail does not, such as a domain with an underscore.
+    /// Logs and skips the invalid ones, which must not stop the alerts of the others.
     pub(crate) fn all_valid(settings: &[ReceiverSettings]) -> Vec<Self> {
         let log = |error: &Error| runtime::error!("{error}; nothing is sent to it");
         let valid = |one| Self::new(one).inspect_err(log).ok();
@@ -128,13 +128,13 @@ fn receiver(settings: &ReceiverSettings) -> Option<Receiver> {
             to,
             uses_starttls,
         } => {
-            let to: Result<Vec<Address>, _> = to.iter().map(|one| one.parse()).collect();
+            let to: Option<Vec<_>> = to.iter().map(|one| parse_address(one)).collect();
             Receiver::Mail(MailRelay {
                 name,
                 server: server_name(host)?,
                 uses_starttls: *uses_starttls,
-                from: from.parse().ok()?,
-                to: to.ok().filter(|to| !to.is_empty())?,
+                from: parse_address(from)?,
+                to: to.filter(|to| !to.is_empty())?,
                 login: match credentials {
                     None => None,
                     Some(credentials) => {
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn invalid_receiver_does_not_stop_the_others() {
-        let settings = [("a", "me@home_lab.example"), ("b", "me@example.org")];
+        let settings = [("a", "me@home lab"), ("b", "me@home_lab.example")];
         let settings = settings.map(|(name, to)| ReceiverSettings {
             name: name.into(),
             host: "mail.example.org".into(),
