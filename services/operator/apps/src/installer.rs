@@ -378,9 +378,9 @@ impl<'a> Installer<'a> {
         if server.volume.is_some() {
             self.change.remove_files(&server)?;
             let bucket = protocol::volumes::bucket_of(name);
-            let outcome = match self.wait_until_removed(name)? {
-                true => " from all nodes",
-                false => ", but some nodes still have its files",
+            let outcome = match Vec::from_iter(self.wait_until_removed(name)?).join(", ") {
+                nodes if nodes.is_empty() => " from all nodes".into(),
+                nodes => format!(", except from {nodes}, where this will happen later"),
             };
             let text = format!(
                 "Removed {name}{outcome}. Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"

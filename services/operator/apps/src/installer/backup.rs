@@ -8,7 +8,7 @@ use crate::{Error, Result};
 use backup_repository::DirectoryBackups;
 use node_client::local_s3::LocalS3;
 use node_client::output::Output;
-use node_client::running_node::{READY_TIMEOUT, field, query};
+use node_client::running_node::{READY_TIMEOUT, field};
 use s3_wire::dates::{iso8601, parse_iso8601};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,12 +38,9 @@ impl Installer<'_> {
         let (copy, s3) = (server.next(), LocalS3::open(self.data)?);
         let backups = self.backups(&s3, name, true)?;
         let existing = origins(&backups);
-        let members = query(self.data, &["members"])?;
-        let Some([own, others @ ..]) = members.as_array().map(Vec::as_slice) else {
-            return Err(Error::KeyUnknown);
-        };
-        let others = others.iter().filter(|one| field(one, "state") != "left");
-        let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
+        let members = self.records().member_rows()?;
+        let (own, others) = members.split_first().ok_or(Error::KeyUnknown)?;
+        let others: Vec<&str> = others.iter().map(|one| field(one, "key")).collect();
         let origin = origin_after(own, &existing);
         let expired = retention.expired(&existing, &origin.node_key, &others);
         self.change.discard(&copy)?; // left by an interrupted command

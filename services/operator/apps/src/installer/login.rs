@@ -196,11 +196,10 @@ impl<'a> Entry<'a> {
     fn read(records: Records<'a>, name: &'a str) -> Result<Self> {
         let found = records.get(format!("{APPLICATION_PREFIX}{name}"))?;
         let (revision, value, _) = found.unwrap_or_default();
-        let members = query(records.context.data, &["members"])?;
         Ok(Self {
             records,
             name,
-            own_node: members.get(0).map_or("", |own| field(own, "name")).into(),
+            own_node: records.own_name()?,
             revision,
             current: serde_json::from_slice(&value).ok(),
         })

@@ -31,7 +31,7 @@ use files::StoredParts;
 use node_client::control::{call_with_progress, connect_for_backup};
 use node_client::local_s3::LocalS3;
 use node_client::output::Output;
-use node_client::running_node::{ServiceList, field, query, refusal};
+use node_client::running_node::{ServiceList, field, refusal};
 use protocol::applications::VolumeSpec;
 use protocol::volumes::{FILES_PREFIX, bucket_of};
 use records::{Record, Records};
@@ -253,11 +253,10 @@ impl Installer<'_> {
         {
             return Ok(());
         }
-        let members = query(self.data, &["members"])?;
-        let own = members.get(0).map_or("", |own| field(own, "name"));
+        let own = self.records().own_name()?;
         // A node that its places exclude offers it only for a trial, with its next report.
         let until = Instant::now() + OFFER_TIMEOUT;
-        let args = ["move", name, own, "--no-wait"];
+        let args = ["move", name, &own, "--no-wait"];
         let request = || match call_with_progress(self.data, &args, false, notice)? {
             (0, _) => Ok(()),
             (_, text) => Err(refusal(&text).to_owned()),
@@ -316,11 +315,8 @@ impl Installer<'_> {
         self.commit(&server)?;
         self.apply(&server)?;
         let until = Instant::now() + APPLICATION_TIMEOUT;
-        let has_grown =
-            |all: &Placement| all.of_definition(&server).is_some_and(|one| one.is_serving);
-        if !Placement::wait(self.data, until, has_grown) {
-            return Err(Error::GrowthPending(name.into()));
-        }
+        let has_grown = |all: &Placement| all.of_definition(&server)?.is_serving.then_some(());
+        Placement::wait(self.data, until, has_grown).ok_or(Error::GrowthPending(name.into()))?;
         let size = protocol::units::format_mebibytes(disk_mb);
         let text = format!("The volume of {name} is now {size}.\n");
         Ok((text, json!({"name": name, "disk_mb": disk_mb})))

@@ -147,14 +147,12 @@ pub(super) fn describe_stopped(server: &Server) -> String {
 /// Waits until the node of a replicated application has this revision. A node reports a new
 /// generation only after the processes of the previous one have exited.
 fn wait_for_node(data: &Path, server: &Server, must_serve: bool, until: Instant) -> Result<()> {
-    let is_applied = |all: &Placement| {
-        all.of_definition(server)
-            .is_some_and(|one| one.is_serving || !must_serve)
-    };
-    match server.volume.is_none() || Placement::wait(data, until, is_applied) {
-        true => Ok(()),
-        false => Err(Error::ChangePending(server.name.clone())),
+    if server.volume.is_none() {
+        return Ok(());
     }
+    let is_applied =
+        |all: &Placement| (all.of_definition(server)?.is_serving || !must_serve).then_some(());
+    Placement::wait(data, until, is_applied).ok_or(Error::ChangePending(server.name.clone()))
 }
 
 fn time_left(until: Instant) -> Duration {

@@ -7,7 +7,7 @@ use node_client::running_node::query;
 use protocol::applications::ApplicationStatus;
 use serde::Deserialize;
 use servers::Server;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -39,23 +39,35 @@ impl Placement {
         Ok(serde_json::from_value(query(data, &["placement"])?)?)
     }
 
-    /// Polls until `condition` holds. Returns false if it still does not at `until`.
-    pub(in crate::installer) fn wait(
+    /// Polls until `find` returns a value, or until the deadline.
+    pub(in crate::installer) fn wait<T>(
         data: &Path,
         until: Instant,
-        mut condition: impl FnMut(&Self) -> bool,
-    ) -> bool {
-        while !Self::fetch(data).is_ok_and(|all| condition(&all)) {
-            if until < Instant::now() {
-                return false;
+        find: impl Fn(&Self) -> Option<T>,
+    ) -> Option<T> {
+        loop {
+            let found = Self::fetch(data).ok().and_then(|all| find(&all));
+            if found.is_some() || until < Instant::now() {
+                return found;
             }
             std::thread::sleep(POLL_INTERVAL);
         }
-        true
     }
 
     pub(crate) fn of(&self, name: &str) -> Option<&ApplicationStatus> {
         self.applications.iter().find(|one| one.name == name)
+    }
+
+    /// The node to which the application is assigned.
+    pub(super) fn runner(&self, name: &str) -> Option<&String> {
+        self.of(name)?.node.as_ref()
+    }
+
+    /// The nodes that have installed the application.
+    fn holders(&self, name: &str) -> BTreeSet<String> {
+        let standbys = self.of(name).into_iter().flat_map(|one| &one.standbys);
+        let standbys = standbys.map(|(node, _)| node);
+        standbys.chain(self.runner(name)).cloned().collect()
     }
 
     /// Like [`Placement::of`], but only once the application's node has reported this definition or
@@ -76,44 +88,44 @@ impl Installer<'_> {
         if !server.places.is_anywhere() {
             return self.wait_until_placed(server);
         }
-        let others = self
-            .records()
-            .members()
-            .unwrap_or_default()
-            .len()
-            .saturating_sub(1);
-        let (mut until, mut standbys) = (Instant::now() + STANDBY_TIMEOUT, Vec::new());
-        let mut is_reported = others == 0;
-        while standbys.len() < others && Instant::now() < until {
-            std::thread::sleep(POLL_INTERVAL);
-            if let Ok(all) = Placement::fetch(self.data)
-                && let Some(found) = all.of_definition(server)
-            {
-                is_reported = true;
-                standbys = found
-                    .standbys
-                    .iter()
-                    .map(|(node, _)| node.clone())
-                    .collect();
-            }
-            if !standbys.is_empty() {
-                until = until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT);
-            }
-        }
-        standbys.sort();
+        let Some(standbys) = self.standbys(server) else {
+            return "Its data is in the store, but its node has not reported this version yet; see `trousseau status`.\n".into();
+        };
         match standbys.is_empty() {
-            true if !is_reported => "Its data is in the store, but its node has not reported this version yet; see `trousseau status`.\n".into(),
             true => "Its data is in the store, but no other node can run it yet; see `trousseau status`.\n".into(),
             false => format!("Its data is replicated. If its node fails, it restarts on {}.\n", standbys.join(" or ")),
         }
+    }
+
+    /// Waits for the first standby, and then for a shorter time for the others. Returns `None` if
+    /// the application's node does not report this definition.
+    fn standbys(&self, server: &Server) -> Option<Vec<String>> {
+        let others = self
+            .records()
+            .members()
+            .map_or(1, |all| all.len().saturating_sub(1));
+        if others == 0 {
+            return Some(Vec::new());
+        }
+        let wait = |count: usize, until| {
+            Placement::wait(self.data, until, |all| {
+                let standbys = &all.of_definition(server)?.standbys;
+                let mut names = Vec::from_iter(standbys.iter().map(|(node, _)| node.clone()));
+                names.sort();
+                (names.len() >= count).then_some(names)
+            })
+        };
+        let until = Instant::now() + STANDBY_TIMEOUT;
+        wait(1, until)
+            .and_then(|_| wait(others, until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT)))
+            .or_else(|| wait(0, Instant::now()))
     }
 
     /// Waits until no node runs an earlier definition, which may have more rights. No node can start
     /// one any more, because its volume would not open.
     pub(in crate::installer) fn wait_until_withdrawn(&self, server: &Server) -> Result<()> {
         let is_withdrawn = |all: &Placement| {
-            let has_no_node = all.of(&server.name).is_none_or(|one| one.node.is_none());
-            has_no_node || all.of_definition(server).is_some()
+            all.runner(&server.name).is_none() || all.of_definition(server).is_some()
         };
         match self.wait_unlocked(is_withdrawn)? {
             true => Ok(()),
@@ -121,24 +133,31 @@ impl Installer<'_> {
         }
     }
 
-    /// Waits until the nodes that are online have removed an application. Returns false if only
-    /// standbys still have it.
-    pub(in crate::installer) fn wait_until_removed(&self, name: &str) -> Result<bool> {
-        let mut is_serving = true;
-        let is_removed = self.wait_unlocked(|all| {
-            is_serving = all.of(name).is_some_and(|one| one.is_serving);
-            all.of(name).is_none()
-        })?;
-        match is_serving {
-            true => Err(Error::ChangePending(name.into())),
-            false => Ok(is_removed),
+    /// Waits until the nodes that are online have removed an application, and fails if the one that
+    /// ran it has not. Returns the nodes that may still have its files.
+    pub(in crate::installer) fn wait_until_removed(&self, name: &str) -> Result<BTreeSet<String>> {
+        let pending = || Error::ChangePending(name.into());
+        let before = Placement::fetch(self.data).ok();
+        let mut remaining = BTreeSet::new();
+        if !self.wait_unlocked(|all| all.of(name).is_none())? {
+            let now = Placement::fetch(self.data).map_err(|_| pending())?;
+            let runner = before.as_ref().unwrap_or(&now).runner(name);
+            remaining = now.holders(name);
+            if now.of(name).is_some_and(|one| one.is_serving)
+                || runner.is_some_and(|node| remaining.contains(node))
+            {
+                return Err(pending());
+            }
         }
+        remaining.extend(self.records().offline_members()?);
+        Ok(remaining)
     }
 
     /// Meanwhile, this node must apply the changes of other nodes.
-    fn wait_unlocked(&self, condition: impl FnMut(&Placement) -> bool) -> Result<bool> {
-        let wait = || Placement::wait(self.data, Instant::now() + REMOVAL_TIMEOUT, condition);
-        Ok(self.change.unlocked(wait)?)
+    fn wait_unlocked(&self, condition: impl Fn(&Placement) -> bool) -> Result<bool> {
+        let until = Instant::now() + REMOVAL_TIMEOUT;
+        let wait = || Placement::wait(self.data, until, |all| condition(all).then_some(()));
+        Ok(self.change.unlocked(wait)?.is_some())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Placement;
 use crate::installer::Installer;
 use crate::{Error, Result};
-use node_client::running_node::{READY_TIMEOUT, field, query};
+use node_client::running_node::{READY_TIMEOUT, field};
 use servers::Server;
 use std::time::Instant;
 
@@ -31,12 +31,10 @@ impl Installer<'_> {
     pub(super) fn wait_until_placed(&self, server: &Server) -> String {
         let mut allowed = self.names_and_zones().unwrap_or_default();
         allowed.retain(|(node, zone)| server.places.allows(node, zone));
-        let mut node = None;
-        Placement::wait(self.data, Instant::now() + READY_TIMEOUT, |all| {
-            let serving = all.of_definition(server).filter(|one| one.is_serving);
-            node = serving.and_then(|one| one.node.clone());
-            node.take_if(|node| allowed.iter().all(|(one, _)| one != node));
-            node.is_some()
+        let node = Placement::wait(self.data, Instant::now() + READY_TIMEOUT, |all| {
+            let serving = all.of_definition(server).filter(|one| one.is_serving)?;
+            let is_allowed = |node: &String| allowed.iter().any(|(one, _)| one == node);
+            serving.node.clone().filter(is_allowed)
         });
         match node {
             Some(node) => format!("Its data is replicated, and it runs on {node}.\n"),
@@ -44,12 +42,9 @@ impl Installer<'_> {
         }
     }
 
-    /// Those of all members, beginning with this node.
-    pub(super) fn names_and_zones(&self) -> Result<Vec<(String, String)>> {
-        let rows = query(self.data, &["members"])?;
-        let rows = rows.as_array().into_iter().flatten();
-        let current = rows.filter(|row| field(row, "state") != "left");
-        Ok(Vec::from_iter(current.map(|row| {
+    fn names_and_zones(&self) -> Result<Vec<(String, String)>> {
+        let rows = self.records().member_rows()?;
+        Ok(Vec::from_iter(rows.iter().map(|row| {
             (field(row, "name").into(), field(row, "zone").into())
         })))
     }

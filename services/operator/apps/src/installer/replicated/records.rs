@@ -259,35 +259,41 @@ impl Records<'_> {
             .map_err(Error::NodeKey)
     }
 
+    /// The rows of the command `members`, without former members. This node comes first.
+    pub(crate) fn member_rows(self) -> Result<Vec<serde_json::Value>> {
+        let mut rows: Vec<_> = serde_json::from_value(query(self.context.data, &["members"])?)?;
+        rows.retain(|row| field(row, "state") != "left");
+        Ok(rows)
+    }
+
+    pub(crate) fn own_name(self) -> Result<String> {
+        let rows = self.member_rows()?;
+        Ok(rows.first().map_or("", |own| field(own, "name")).into())
+    }
+
     /// The names of the current members.
     pub(crate) fn members(self) -> Result<BTreeMap<NodeKey, String>> {
-        let rows = query(self.context.data, &["members"])?;
-        let current = rows
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|row| field(row, "state") != "left");
-        Ok(current
+        Ok((self.member_rows()?.iter())
             .filter_map(|row| Some((field(row, "key").parse().ok()?, field(row, "name").into())))
+            .collect())
+    }
+
+    pub(super) fn offline_members(self) -> Result<Vec<String>> {
+        Ok((self.member_rows()?.iter())
+            .filter(|row| field(row, "state") != "alive")
+            .map(|row| field(row, "name").into())
             .collect())
     }
 
     /// The name of a member that is known to run a release before 0.4. Unless `is_replicated`,
     /// only this node counts.
     pub(crate) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {
-        let rows = query(self.context.data, &["members"])?;
-        let count = if is_replicated { usize::MAX } else { 1 }; // This node comes first.
-        let old = rows
-            .as_array()
-            .into_iter()
-            .flatten()
-            .take(count)
-            .find(|row| {
-                let version = field(row, "version");
-                field(row, "state") != "left"
-                    && !version.is_empty()
-                    && release::of_version(version) < release::V0_4
-            });
+        let rows = self.member_rows()?;
+        let count = if is_replicated { usize::MAX } else { 1 };
+        let old = rows.iter().take(count).find(|row| {
+            let version = field(row, "version");
+            !version.is_empty() && release::of_version(version) < release::V0_4
+        });
         Ok(old.map(|row| field(row, "name").into()))
     }
 

@@ -126,23 +126,12 @@ impl Installer<'_> {
         {
             return Ok(None);
         }
-        let own = self.own_name()?;
+        let own = self.records().own_name()?;
         Ok(self.runner(&server.name)?.filter(|node| *node != own))
     }
 
     fn runner(&self, name: &str) -> Result<Option<String>> {
-        Ok(Placement::fetch(self.data)?
-            .of(name)
-            .and_then(|one| one.node.clone()))
-    }
-
-    fn own_name(&self) -> Result<String> {
-        Ok(self
-            .names_and_zones()?
-            .into_iter()
-            .next()
-            .unwrap_or_default()
-            .0)
+        Ok(Placement::fetch(self.data)?.runner(name).cloned())
     }
 
     /// Removes the key and the stored files of a version that no node will run.
@@ -239,7 +228,7 @@ impl Installer<'_> {
 
     /// Tries the versions that other nodes have built for the applications of this node.
     pub(super) fn run_requested_trials(&mut self) -> Result<()> {
-        let own = self.own_name()?;
+        let own = self.records().own_name()?;
         for (name, value) in self.records().list(PREFIX)? {
             if serde_json::from_slice(&value).is_ok_and(|one: Progress| one.is_open_on(&own))
                 && let Some((progress, signed)) = self.progress(&name)?

@@ -10,7 +10,7 @@ use crate::installer::replicated::records::Records;
 use backup_repository::SERVICE_RECORD_PREFIX;
 use console::report::Report;
 use node_client::output::Output;
-use node_client::running_node::{ServiceList, field, query, wait_ready};
+use node_client::running_node::{ServiceList, field, wait_ready};
 use protocol::release;
 use protocol::volumes::Header;
 use serde_json::{Value, json};
@@ -121,15 +121,10 @@ pub(super) fn wait_for_nodes(records: Records<'_>, changed: &[Definition]) -> Re
 
 /// One row for each service and member.
 fn rows(records: Records<'_>, headers: &BTreeMap<String, Header>) -> Result<Vec<Value>> {
-    let (reports, members) = (
-        records.list(PREFIX)?,
-        query(records.context.data, &["members"])?,
-    );
-    let members = members.as_array().into_iter().flatten();
-    let members = members.filter(|one| field(one, "state") != "left");
+    let (reports, members) = (records.list(PREFIX)?, records.member_rows()?);
     let mut rows = Vec::new();
     for (name, header) in headers {
-        for member in members.clone() {
+        for member in &members {
             let report = reports.get(&format!("{}/{name}", field(member, "key")));
             let report = report.and_then(|bytes| str::from_utf8(bytes).ok());
             let (state, problem) = state(header, member, report);
