@@ -18,6 +18,15 @@ pytestmark = pytest.mark.long
 RECORD_CONNECTION = """window.RTCPeerConnection = class extends RTCPeerConnection {
     constructor(options) { super(options); window.connection = this; }
 }"""
+HOLD_RELAY_CANDIDATES = """{
+    const add = RTCPeerConnection.prototype.addIceCandidate;
+    window.release = {};
+    RTCPeerConnection.prototype.addIceCandidate = async function (init) {
+        const { type, priority } = new RTCIceCandidate(init);
+        if (type !== "relay") return add.call(this, init);
+        release[priority >>> 24 >= 2 ? "udp" : "tcp"] = () => add.call(this, init);
+    };
+}"""
 STATISTICS = """async () => {
     if (window.connection?.connectionState !== "connected") return null;
     const report = await connection.getStats(), video = document.querySelector("video[controls]");
@@ -91,8 +100,8 @@ def receives_media(page, path):
     wait_until(is_playing, 90, f"sound and video arrive ({path})")
 
 
-def test_call_outlasts_restarts_and_changed_networks(networks, cluster, pages):
-    (server, _, guest_network), (ana, guest), url = networks, pages, cluster.url("calls")
+def join_room(cluster, ana, guest):
+    url = cluster.url("calls")
     (login := ScriptedBrowser(cluster, cluster.ana)).open(url)
     cookies = login.cookies[f"calls.{DOMAIN}"].items()
     ana.context.add_cookies([{"name": name, "value": value, "url": url} for name, value in cookies])
@@ -103,6 +112,31 @@ def test_call_outlasts_restarts_and_changed_networks(networks, cluster, pages):
     guest.goto(ana.url)
     guest.get_by_label("Votre nom").fill("<b>Ben</b>")
     guest.get_by_role("button", name="Rejoindre").click()
+
+
+def test_call_moves_to_udp_if_tcp_connects_first(networks, cluster, pages):
+    for page in pages:
+        page.add_init_script(HOLD_RELAY_CANDIDATES)
+    join_room(cluster, *pages)
+    for page in pages:
+        page.wait_for_function("() => release.udp && release.tcp")
+    number = [page.evaluate("connection.localDescription.type") for page in pages].index("answer")
+    answerer, network = pages[number], networks[1 + number]
+    rule = "ipproto udp dport 3478 prohibit"  # After `blackhole`, Chromium would close its socket.
+    network.ip(f"rule add {rule}")
+    for page in pages:
+        page.evaluate("release.udp()")
+    wait_until(lambda: (answerer.evaluate(STATISTICS) or {}).get("path") == "tcp", 10, "TCP connects")
+    network.ip(f"rule delete {rule}")
+    for page in pages:
+        page.evaluate("release.tcp()")
+    for page in pages:
+        receives_media(page, "udp")
+
+
+def test_call_outlasts_restarts_and_changed_networks(networks, cluster, pages):
+    (server, _, guest_network), (ana, guest) = networks, pages
+    join_room(cluster, ana, guest)
     for page in pages:
         receives_media(page, "udp")
     expect(ana.locator("figcaption")).to_have_text(["You", "<b>Ben</b>"])

@@ -3,6 +3,8 @@
 
 const CONNECT_MS = 15_000;
 const RECONNECT_MS = 3000;
+/** The top byte of a candidate's priority. Browsers give a relay 0 or 1 over TCP, and 2 to 5 over UDP. */
+const PREFERENCE = { unit: 2 ** 24, udpRelayMin: 2, peerReflexive: 110 };
 
 /**
  * @typedef {{attempt: string, description?: RTCSessionDescriptionInit, candidate?: RTCIceCandidateInit}} Signal
@@ -11,6 +13,21 @@ const RECONNECT_MS = 3000;
  * @property {Record<string, MediaStreamTrack | null>} tracks By kind.
  * @property {number} videoBitrate For each peer.
  */
+
+/**
+ * If a check from the peer's TCP relay overtakes its candidate, that path counts as peer-reflexive,
+ * and Chromium drops the UDP path for good. So the UDP relay must rank higher still. Direct paths
+ * keep winning: only the relay reaches this candidate, and a pair ranks by its lower end first.
+ * @param {RTCIceCandidateInit} candidate
+ */
+function preferUdpRelay(candidate) {
+  const { unit, udpRelayMin, peerReflexive } = PREFERENCE;
+  const fields = candidate.candidate?.split(" ") ?? []; // RFC 8839, 5.1
+  const [priority, type] = [Number(fields[3]), fields[7]];
+  if (type !== "relay" || priority < udpRelayMin * unit) return candidate;
+  fields[3] = String((peerReflexive + 1) * unit + (priority % unit));
+  return { ...candidate, candidate: fields.join(" ") };
+}
 
 export class Peer {
   /** @type {RTCPeerConnection | undefined} */
@@ -46,7 +63,7 @@ export class Peer {
     const isOffer = description?.type === "offer";
     const connection = isOffer ? this.#replaceConnection(attempt) : this.#connection;
     if (!connection || attempt !== this.#attempt) return;
-    if (candidate) await connection.addIceCandidate(candidate);
+    if (candidate) await connection.addIceCandidate(preferUdpRelay(candidate));
     if (description) await connection.setRemoteDescription(description);
     if (isOffer) await this.#describe(connection);
   }
