@@ -189,6 +189,11 @@ fn reads() -> Vec<Operation> {
             key: key.clone(),
             version: Some(VersionId::Null),
         },
+        Operation::HeadObject {
+            bucket,
+            key: key.clone(),
+            version: None,
+        },
         Operation::GetVersioning { bucket },
         Operation::GetNotification { bucket },
         Operation::ListVersions {

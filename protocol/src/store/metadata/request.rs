@@ -647,6 +647,17 @@ requests!(
         /// listing them. Read.
         #[reply(reply::ApplicationRevisions)]
         SumApplicationRevisions,
+        /// Like `GetObject`, but the reply's content is empty and must be ignored. Read. Since
+        /// release 0.4; an earlier node is sent `GetObject`.
+        #[reply(Object)]
+        HeadObject {
+            /// The bucket.
+            bucket: BucketId,
+            /// The object's key.
+            key: String,
+            /// `None`: the current version.
+            version: Option<VersionId>,
+        },
     }
 );
 
@@ -657,6 +668,7 @@ impl Operation {
             Self::GetBucketSetting { bucket, .. }
             | Self::Change(super::Change::SetBucketSetting { bucket, .. })
             | Self::GetObject { bucket, .. }
+            | Self::HeadObject { bucket, .. }
             | Self::GetPart { bucket, .. }
             | Self::GetVersioning { bucket }
             | Self::GetNotification { bucket }

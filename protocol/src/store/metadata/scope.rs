@@ -94,7 +94,7 @@ impl Operation {
                 ..
             } => &[OBJECTS, PUBLIC_OBJECTS, BUCKETS, BACKUP],
             Self::GetObject { .. } => &[OBJECTS, PUBLIC_OBJECTS, BACKUP, VOLUME],
-            Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
+            Self::HeadObject { .. } | Self::GetPart { .. } => &[OBJECTS, PUBLIC_OBJECTS],
             Self::OpenVolume | Self::RequireRelease { .. } | Self::RequireSpace => &[VOLUME],
             Self::ListObjects { .. } => &[OBJECTS, VOLUME, IMPORT],
             Self::ListVersions { .. } | Self::ListUploads { .. } | Self::ListParts { .. } => {

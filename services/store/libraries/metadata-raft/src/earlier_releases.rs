@@ -1,5 +1,6 @@
 //! Translates forwarded calls to and from nodes of earlier releases. Those of the first release send
-//! the client name instead of the scope, and those before 0.4 know no flag in a revision.
+//! the client name instead of the scope, and those before 0.4 know no flag in a revision and no
+//! `HeadObject`.
 
 use protocol::metadata::{Call, Operation, scope};
 use protocol::peers::PeersCall;
@@ -39,7 +40,18 @@ pub(crate) fn for_release(call: &PeersCall, release: u32) -> Option<PeersCall> {
     };
     let plain = |call: &Call| Call {
         revision: call.revision & !Call::ONE_BUCKET,
-        operation: call.operation.clone(),
+        operation: match call.operation.clone() {
+            Operation::HeadObject {
+                bucket,
+                key,
+                version,
+            } => Operation::GetObject {
+                bucket,
+                key,
+                version,
+            },
+            other => other,
+        },
     };
     Some(match call {
         PeersCall::Ask {

@@ -74,12 +74,16 @@ pub(super) fn get<R: Rows>(
     bucket: BucketId,
     key: &str,
     version: Option<VersionId>,
+    with_content: bool,
 ) -> Result<Outcome, Error> {
     let head = match versions::find(rows, bucket, key, version)? {
         Ok(head) => head,
         Err(error) => return Ok(Err(error)),
     };
-    let content = content(rows, bucket, key, head.version, head.content)?;
+    let content = match with_content {
+        true => content(rows, bucket, key, head.version, head.content)?,
+        false => Content::Inline(Vec::new()),
+    };
     Ok(Ok(Reply::Object(Object {
         size: head.size,
         etag: head.etag,

@@ -82,7 +82,12 @@ pub fn read<R: Rows>(rows: &R, operation: &Operation) -> Result<Option<Outcome>,
             bucket,
             key,
             version,
-        } => objects::get(rows, *bucket, key, *version)?,
+        } => objects::get(rows, *bucket, key, *version, true)?,
+        Operation::HeadObject {
+            bucket,
+            key,
+            version,
+        } => objects::get(rows, *bucket, key, *version, false)?,
         Operation::GetOrigins {
             bucket,
             keys,

@@ -11,7 +11,7 @@ use crate::parsed_request::ParsedRequest;
 use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::identity::unqualified;
-use protocol::metadata::request::GetObject;
+use protocol::metadata::request::HeadObject;
 use protocol::metadata::{
     ACCESS_LIST, Bucket, MetadataError, VersionId, stored_header, user_of_id,
 };
@@ -161,7 +161,7 @@ pub async fn find(
     let Some(key) = key else {
         return Ok(None);
     };
-    let operation = GetObject {
+    let operation = HeadObject {
         bucket: bucket.id,
         key: key.to_owned(),
         version,

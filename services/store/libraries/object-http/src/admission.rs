@@ -13,7 +13,7 @@ use crate::parsed_request::ParsedRequest;
 use crate::read_through;
 use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
-use protocol::metadata::request::GetObject;
+use protocol::metadata::request::HeadObject;
 use protocol::metadata::{
     AccessKey, Bucket, BucketId, Call, MetadataError, Operation, Reply, Request, VersionId,
 };
@@ -176,7 +176,7 @@ async fn tags_of(
     {
         return Ok(object.attributes.tags);
     }
-    let operation = GetObject {
+    let operation = HeadObject {
         bucket,
         key,
         version,

@@ -3,7 +3,7 @@
 use crate::admission::Admission;
 use crate::metadata::Failure;
 use crate::version_id;
-use protocol::metadata::request::GetObject;
+use protocol::metadata::request::{GetObject, HeadObject};
 use protocol::metadata::{Bucket, MetadataError, Object, VersionId};
 use s3_wire::dates::http_date;
 use s3_wire::error::{ErrorCode, S3Error};
@@ -19,6 +19,25 @@ pub async fn find_object(
     version: Option<VersionId>,
 ) -> Result<Object, S3Error> {
     let operation = GetObject {
+        bucket: bucket.id,
+        key: key.to_owned(),
+        version,
+    };
+    let found = admission.read(operation).await;
+    found.map_err(|failure| object_error(failure, key, version))
+}
+
+/// Like [`find_object`], for a caller that ignores [`Object::content`].
+///
+/// # Errors
+/// The errors of [`object_error`].
+pub async fn find_head(
+    admission: &Admission,
+    bucket: &Bucket,
+    key: &str,
+    version: Option<VersionId>,
+) -> Result<Object, S3Error> {
+    let operation = HeadObject {
         bucket: bucket.id,
         key: key.to_owned(),
         version,

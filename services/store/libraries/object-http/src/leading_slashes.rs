@@ -4,7 +4,7 @@ use crate::metadata::Failure;
 use crate::worker::Worker;
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::MetadataError;
-use protocol::metadata::request::GetObject;
+use protocol::metadata::request::HeadObject;
 use s3_wire::error::S3Error;
 use s3_wire::names::check_name_or_alias;
 
@@ -30,7 +30,7 @@ async fn is_alias(worker: &Worker, bucket: &str, key: &str) -> Result<bool, Fail
     let (Some(bucket), true) = (&found.bucket, found.kinds.has(SettingKind::LeadingSlashes)) else {
         return Ok(false);
     };
-    let exact = GetObject {
+    let exact = HeadObject {
         bucket: bucket.id,
         key: key.into(),
         version: None,

@@ -158,6 +158,11 @@ fn dependency<'a>(
             key,
             version: Some(_),
         }
+        | Operation::HeadObject {
+            bucket,
+            key,
+            version: Some(_),
+        }
         | Operation::Change(
             Change::DeleteObject {
                 bucket,
@@ -172,7 +177,9 @@ fn dependency<'a>(
                 ..
             },
         ) => (*bucket, Dependency::History(key)),
-        Operation::GetObject { bucket, key, .. } if can_stream(admission) => {
+        Operation::GetObject { bucket, key, .. } | Operation::HeadObject { bucket, key, .. }
+            if can_stream(admission) =>
+        {
             (*bucket, Dependency::Object(key))
         }
         Operation::Change(
@@ -181,6 +188,7 @@ fn dependency<'a>(
             | Change::DeleteObject { precondition, .. },
         ) if *precondition == Precondition::None => return None,
         Operation::GetObject { bucket, key, .. }
+        | Operation::HeadObject { bucket, key, .. }
         | Operation::Change(
             Change::PutObject { bucket, key, .. }
             | Change::CompleteUpload { bucket, key, .. }
@@ -228,7 +236,12 @@ pub(crate) async fn prepare(
         return Ok(None);
     };
     let is_comparison = is_comparison(admission.request(), admission.authorized());
-    if is_comparison && matches!(operation, Operation::GetObject { .. }) {
+    if is_comparison
+        && matches!(
+            operation,
+            Operation::GetObject { .. } | Operation::HeadObject { .. }
+        )
+    {
         return Ok(None);
     }
     let Some(bucket) = admission.checked_bucket(id) else {

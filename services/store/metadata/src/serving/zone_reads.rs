@@ -150,6 +150,7 @@ impl Service {
 fn leasable_bucket(scope: &str, operation: &Operation) -> Option<BucketId> {
     match operation {
         Operation::GetObject { bucket, .. }
+        | Operation::HeadObject { bucket, .. }
         | Operation::GetPart { bucket, .. }
         | Operation::GetVersioning { bucket }
         | Operation::ListObjects { bucket, .. }

@@ -1,7 +1,7 @@
 //! The number and the size of the messages between nodes, when idle and for single writes.
 
 use super::*;
-use protocol::metadata::request::{PutVaultEntry, SumApplicationRevisions};
+use protocol::metadata::request::{HeadObject, PutVaultEntry, SumApplicationRevisions};
 use protocol::metadata::{VaultEntry, VaultSecret};
 use tokio::time::sleep;
 
@@ -118,6 +118,33 @@ fn gateway_detects_changes_of_applications_in_few_bytes() {
         let links = world.node("n4").parts.service.proposer.peer_links().clone();
         links.assume_release(release::V0_3);
         assert_eq!(sum("n4").await, None);
+    });
+}
+
+#[test]
+fn head_of_an_object_travels_without_its_content() {
+    World::run(8, 1, async |world| {
+        settled_cluster(&world, 3).await;
+        world.join("n4", "zone-4", 0).await;
+        let bucket = world.bucket("n1", "photos").await;
+        let change = put_content(bucket, "k", 4_000, Content::Inline(vec![7; 4_000]));
+        world.call("n1", Operation::Change(change)).await.unwrap();
+        let head = async || {
+            let (key, version) = ("k".into(), None);
+            let request = HeadObject {
+                bucket,
+                key,
+                version,
+            };
+            assert_eq!(world.get("n4", request).await.size, 4_000);
+        };
+        let (_, bytes) = traffic_during(&world, head()).await;
+        assert!((1..1_000).contains(&bytes), "{bytes} bytes");
+
+        let links = world.node("n4").parts.service.proposer.peer_links().clone();
+        links.assume_release(release::V0_3);
+        let (_, bytes) = traffic_during(&world, head()).await;
+        assert!(bytes > 4_000, "release 0.3 knows only GetObject");
     });
 }
 

@@ -11,7 +11,7 @@ use super::{algorithm_of, type_of, xml_checksum};
 use crate::parameters::Parameters;
 use crate::request::Request;
 use object_http::encryption;
-use object_http::find_object::find_object;
+use object_http::find_object::find_head;
 use object_http::metadata::Failure;
 use object_http::response::{self, Response};
 use object_http::version_id;
@@ -116,7 +116,7 @@ pub(super) async fn complete(request: &mut Request<'_>) -> Result<Response, S3Er
         modified_ms,
     } = admission.write(change).await?;
     if is_repeated
-        && let Ok(object) = find_object(&admission, admission.bucket()?, key, version).await
+        && let Ok(object) = find_head(&admission, admission.bucket()?, key, version).await
         && object.etag == etag
     {
         (checksum, tags) = (object.checksum, object.attributes.tags);

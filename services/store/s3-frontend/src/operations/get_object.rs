@@ -10,7 +10,7 @@ use crate::request::Request;
 use http::StatusCode;
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
-use object_http::find_object::find_object;
+use object_http::find_object::{find_head, find_object};
 use object_http::limits::STALE_RETRIES_MAX;
 use object_http::reading::{self, RequestedPart, Selection, set_stored_header, set_validators};
 use object_http::response::{self, Response};
@@ -87,7 +87,10 @@ pub(super) async fn get_object(request: &mut Request<'_>) -> Result<Response, S3
 pub(super) async fn head_object(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let input = Input::parse(request.parameters)?;
     let bucket = request.admission.bucket()?;
-    let object = find(request, input.version).await?;
+    let object = match input.wanted {
+        RequestedPart::Part(_) => find(request, input.version).await?,
+        _ => find_head(&request.admission, bucket, request.key(), input.version).await?,
+    };
     let unlocked = encryption::unlock(input.customer_key.as_ref(), &object)?;
     let selection = match reading::begin(&input.conditions, bucket, &object, &input.wanted)? {
         Ok(selection) => selection,

@@ -10,7 +10,7 @@ use super::versioning::{check_lock, find_versioning};
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
-use object_http::find_object::find_object;
+use object_http::find_object::find_head;
 use object_http::response::{self, Response};
 use protocol::metadata::request::PutObjectLock;
 use protocol::metadata::{
@@ -59,7 +59,7 @@ pub(super) async fn put_configuration(request: &mut Request<'_>) -> Result<Respo
 pub(super) async fn get_retention(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
-    let object = find_object(&request.admission, bucket, request.key(), version).await?;
+    let object = find_head(&request.admission, bucket, request.key(), version).await?;
     check_lock(request).await?;
     let stored = object.attributes.retention;
     let stored = stored.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;
@@ -102,7 +102,7 @@ pub(super) async fn put_retention(request: &mut Request<'_>) -> Result<Response,
 pub(super) async fn get_legal_hold(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
-    let object = find_object(&request.admission, bucket, request.key(), version).await?;
+    let object = find_head(&request.admission, bucket, request.key(), version).await?;
     check_lock(request).await?;
     let on = object.attributes.legal_hold;
     let on = on.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;

@@ -6,7 +6,7 @@ use super::change_attributes::change_attributes;
 use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
-use object_http::find_object::find_object;
+use object_http::find_object::find_head;
 use object_http::response::{self, Response};
 use object_http::version_id;
 use protocol::metadata::AttributeChange;
@@ -18,7 +18,7 @@ use s3_wire::xml::{TAGGING_BYTES_MAX, Tagging};
 pub(super) async fn get(request: &mut Request<'_>) -> Result<Response, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
-    let object = find_object(&request.admission, bucket, request.key(), version).await?;
+    let object = find_head(&request.admission, bucket, request.key(), version).await?;
     let tags = object.attributes.tags;
     let mut response = response::xml(Tagging { tags }.to_xml());
     version_id::set(&mut response, bucket, object.version);

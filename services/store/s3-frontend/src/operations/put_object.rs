@@ -18,7 +18,7 @@ use object_http::encryption;
 use object_http::metadata::Failure;
 use object_http::response::Response;
 use object_http::version_id;
-use protocol::metadata::request::{GetObject, PutObject};
+use protocol::metadata::request::{HeadObject, PutObject};
 use protocol::metadata::{
     BucketId, EventKind, INLINE_BYTES_MAX, MetadataError, NewObject, Precondition,
 };
@@ -107,7 +107,7 @@ pub(super) async fn check_precondition(
     if *precondition == Precondition::None {
         return Ok(());
     }
-    let operation = GetObject {
+    let operation = HeadObject {
         bucket,
         key: key.to_owned(),
         version: None,

@@ -310,6 +310,18 @@ impl MetadataState {
                     .ok_or(MetadataError::NoSuchKey)?;
                 Ok(Reply::Object(object.clone()))
             }
+            Operation::HeadObject {
+                bucket,
+                key,
+                version,
+            } => {
+                Self::check_version(version)?;
+                let object = self.objects.get(&(bucket, key));
+                Ok(Reply::Object(Object {
+                    content: Content::Inline(Vec::new()),
+                    ..object.ok_or(MetadataError::NoSuchKey)?.clone()
+                }))
+            }
             Operation::GetPart {
                 bucket,
                 upload,
@@ -670,6 +682,7 @@ fn is_read(operation: &Operation) -> bool {
         operation,
         Operation::Authorize { .. }
             | Operation::GetObject { .. }
+            | Operation::HeadObject { .. }
             | Operation::GetPart { .. }
             | Operation::GetUpload { .. }
             | Operation::GetNotification { .. }

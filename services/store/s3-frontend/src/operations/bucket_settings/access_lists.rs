@@ -10,7 +10,7 @@ use crate::request::Request;
 use http::StatusCode;
 use object_http::access::{RequiredRight, Target};
 use object_http::access_lists::{acl_id, of_object};
-use object_http::find_object::find_object;
+use object_http::find_object::find_head;
 use object_http::response::{self, Response};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::AttributeChange;
@@ -171,7 +171,7 @@ fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Response {
 async fn object_acl(request: &Request<'_>) -> Result<AccessList, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
-    let object = find_object(&request.admission, bucket, request.key(), version).await?;
+    let object = find_head(&request.admission, bucket, request.key(), version).await?;
     let owner = acl_id(request.admission.worker(), &bucket.owner).await?;
     Ok(of_object(&object.headers, &owner))
 }
