@@ -46,17 +46,21 @@ def test_commands_fail_while_the_application_still_runs(tmp_path):
         wait_until(lambda: "blog" not in runner.services(), 60, "the node applies the stored change")
 
 
-def test_uninstall_names_the_nodes_that_have_not_removed_it(tmp_path):
+def test_uninstall_reports_that_a_node_has_not_removed_it(tmp_path):
+    def is_delayed(home, name):
+        result = home.trousseau("app", "uninstall", name, within=120)
+        assert result.returncode == 0 and not pid_of(runner, name), result
+        return "will remove it later" in result.stdout
+
     with Cluster.of(3) as cluster:
         runner, other, third = cluster
         for name in ("blog", "wiki", "shop"):
             install_on_first(cluster, name, tmp_path)
-        assert "Removed blog from all nodes." in other.trousseau("app", "uninstall", "blog").stdout
+        assert not is_delayed(other, "blog")
         with busy(third):
-            assert "Removed wiki, except from n2," in other.trousseau("app", "uninstall", "wiki", within=120).stdout
+            assert is_delayed(runner, "wiki")
         third.kill_tree()
-        assert "Removed shop, except from n2," in other.trousseau("app", "uninstall", "shop", within=120).stdout
-        assert not pid_of(runner, "shop")
+        assert is_delayed(other, "shop")
         cluster.restart(2)
         wait_until(lambda: not {"wiki", "shop"} & set(third.services()), 60, "the third node removes them")
 

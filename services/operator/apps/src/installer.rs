@@ -360,6 +360,7 @@ impl<'a> Installer<'a> {
         if has_login {
             let _ = self.change.mark_login(name); // It must work even on a full disk.
         }
+        let runner = server.volume.and_then(|_| self.runner(name).ok()?);
         self.publish(&server, false)?;
         self.commit(&server.clone().uninstalled())?;
         reload(self.data)?;
@@ -378,12 +379,12 @@ impl<'a> Installer<'a> {
         if server.volume.is_some() {
             self.change.remove_files(&server)?;
             let bucket = protocol::volumes::bucket_of(name);
-            let outcome = match Vec::from_iter(self.wait_until_removed(name)?).join(", ") {
-                nodes if nodes.is_empty() => " from all nodes".into(),
-                nodes => format!(", except from {nodes}, where this will happen later"),
+            let delay = match self.wait_until_removed(name, runner.as_deref())? {
+                true => "",
+                false => " Nodes that are offline or busy will remove it later.",
             };
             let text = format!(
-                "Removed {name}{outcome}. Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"
+                "Removed {name}.{delay} Its data is kept in the bucket {bucket}; `trousseau app volume delete {name}` deletes it.\n"
             );
             return Ok((
                 text,

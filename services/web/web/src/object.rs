@@ -9,7 +9,7 @@ use object_http::admission::{self, Admission};
 use object_http::authentication::Authentication;
 use object_http::blocks::ReadFailure;
 use object_http::encryption;
-use object_http::find_object::find_object;
+use object_http::find_object::{find_head, find_object};
 use object_http::limits::STALE_RETRIES_MAX;
 use object_http::parsed_request::ParsedRequest;
 use object_http::reading::{self, RequestedPart, Selection};
@@ -113,7 +113,7 @@ pub(crate) async fn find_redirect(request: &Rc<ParsedRequest>) -> Option<Respons
 async fn find(request: &Rc<ParsedRequest>) -> Option<Object> {
     let admission = admit(request).await.ok()?;
     let key = request.resource.key.as_deref().unwrap_or_default();
-    find_object(&admission, admission.bucket().ok()?, key, None)
+    find_head(&admission, admission.bucket().ok()?, key, None)
         .await
         .ok()
 }

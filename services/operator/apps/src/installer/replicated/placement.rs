@@ -3,11 +3,11 @@
 use super::POLL_INTERVAL;
 use crate::installer::Installer;
 use crate::{Error, Result};
-use node_client::running_node::query;
+use node_client::running_node::{field, query};
 use protocol::applications::ApplicationStatus;
 use serde::Deserialize;
 use servers::Server;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -58,18 +58,6 @@ impl Placement {
         self.applications.iter().find(|one| one.name == name)
     }
 
-    /// The node to which the application is assigned.
-    pub(super) fn runner(&self, name: &str) -> Option<&String> {
-        self.of(name)?.node.as_ref()
-    }
-
-    /// The nodes that have installed the application.
-    fn holders(&self, name: &str) -> BTreeSet<String> {
-        let standbys = self.of(name).into_iter().flat_map(|one| &one.standbys);
-        let standbys = standbys.map(|(node, _)| node);
-        standbys.chain(self.runner(name)).cloned().collect()
-    }
-
     /// Like [`Placement::of`], but only once the application's node has reported this definition or
     /// a later one. Until then, the state and the standbys are those of an earlier definition.
     pub(in crate::installer) fn of_definition(
@@ -82,6 +70,12 @@ impl Placement {
 }
 
 impl Installer<'_> {
+    /// The node to which a replicated application is assigned.
+    pub(in crate::installer) fn runner(&self, name: &str) -> Result<Option<String>> {
+        let all = Placement::fetch(self.data)?;
+        Ok(all.of(name).and_then(|one| one.node.clone()))
+    }
+
     /// Waits until the other nodes can run the application and forward its clients, and reports
     /// which of them can.
     pub(in crate::installer) fn wait_for_standbys(&self, server: &Server) -> String {
@@ -116,16 +110,18 @@ impl Installer<'_> {
             })
         };
         let until = Instant::now() + STANDBY_TIMEOUT;
-        wait(1, until)
-            .and_then(|_| wait(others, until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT)))
-            .or_else(|| wait(0, Instant::now()))
+        let first = wait(1, until);
+        let until = until.min(Instant::now() + OTHER_STANDBYS_TIMEOUT);
+        let all = wait(others, until);
+        all.or_else(|| wait(0, Instant::now())).or(first)
     }
 
     /// Waits until no node runs an earlier definition, which may have more rights. No node can start
     /// one any more, because its volume would not open.
     pub(in crate::installer) fn wait_until_withdrawn(&self, server: &Server) -> Result<()> {
         let is_withdrawn = |all: &Placement| {
-            all.runner(&server.name).is_none() || all.of_definition(server).is_some()
+            let has_no_node = all.of(&server.name).is_none_or(|one| one.node.is_none());
+            has_no_node || all.of_definition(server).is_some()
         };
         match self.wait_unlocked(is_withdrawn)? {
             true => Ok(()),
@@ -134,23 +130,25 @@ impl Installer<'_> {
     }
 
     /// Waits until the nodes that are online have removed an application, and fails if the one that
-    /// ran it has not. Returns the nodes that may still have its files.
-    pub(in crate::installer) fn wait_until_removed(&self, name: &str) -> Result<BTreeSet<String>> {
-        let pending = || Error::ChangePending(name.into());
-        let before = Placement::fetch(self.data).ok();
-        let mut remaining = BTreeSet::new();
-        if !self.wait_unlocked(|all| all.of(name).is_none())? {
-            let now = Placement::fetch(self.data).map_err(|_| pending())?;
-            let runner = before.as_ref().unwrap_or(&now).runner(name);
-            remaining = now.holders(name);
-            if now.of(name).is_some_and(|one| one.is_serving)
-                || runner.is_some_and(|node| remaining.contains(node))
-            {
-                return Err(pending());
-            }
+    /// ran it has not. Returns false if another node is offline or has not removed it.
+    pub(in crate::installer) fn wait_until_removed(
+        &self,
+        name: &str,
+        runner: Option<&str>,
+    ) -> Result<bool> {
+        if self.wait_unlocked(|all| all.of(name).is_none())? {
+            let members = self.records().member_rows();
+            return Ok(
+                members.is_ok_and(|all| all.iter().all(|one| field(one, "state") == "alive"))
+            );
         }
-        remaining.extend(self.records().offline_members()?);
-        Ok(remaining)
+        let may_run = |one: &ApplicationStatus| {
+            one.is_serving || (runner.is_some() && one.node.as_deref() == runner)
+        };
+        match Placement::fetch(self.data).is_ok_and(|all| !all.of(name).is_some_and(may_run)) {
+            true => Ok(false),
+            false => Err(Error::ChangePending(name.into())),
+        }
     }
 
     /// Meanwhile, this node must apply the changes of other nodes.

@@ -278,13 +278,6 @@ impl Records<'_> {
             .collect())
     }
 
-    pub(super) fn offline_members(self) -> Result<Vec<String>> {
-        Ok((self.member_rows()?.iter())
-            .filter(|row| field(row, "state") != "alive")
-            .map(|row| field(row, "name").into())
-            .collect())
-    }
-
     /// The name of a member that is known to run a release before 0.4. Unless `is_replicated`,
     /// only this node counts.
     pub(crate) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {

@@ -3,8 +3,8 @@
 //! The operator's node builds and uploads the new version, and puts a signed [`Order`] into the
 //! vault. The running node's next sync tries that version, and publishes it or records the failure.
 
+use super::POLL_INTERVAL;
 use super::records::RECORD_BYTES_MAX;
-use super::{POLL_INTERVAL, Placement};
 use crate::installer::{Installer, Outcome, Prepared};
 use crate::progress::{block_signals, notice};
 use crate::{Error, Result, trust};
@@ -128,10 +128,6 @@ impl Installer<'_> {
         }
         let own = self.records().own_name()?;
         Ok(self.runner(&server.name)?.filter(|node| *node != own))
-    }
-
-    fn runner(&self, name: &str) -> Result<Option<String>> {
-        Ok(Placement::fetch(self.data)?.runner(name).cloned())
     }
 
     /// Removes the key and the stored files of a version that no node will run.

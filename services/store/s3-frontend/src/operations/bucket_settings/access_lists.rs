@@ -167,7 +167,7 @@ fn list_response(request: &Request<'_>, list: Option<AccessList>) -> Response {
 /// The ACL of the request's object.
 ///
 /// # Errors
-/// The errors of [`find_object`].
+/// The errors of [`find_head`].
 async fn object_acl(request: &Request<'_>) -> Result<AccessList, S3Error> {
     let bucket = request.admission.bucket()?;
     let version = request.parameters.version()?;
