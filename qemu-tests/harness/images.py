@@ -265,7 +265,7 @@ def synapse() -> Path:
         add(tar, "usr/local/bin/python", Path("/usr/bin/python3"))
 
     return build(
-        "ghcr.io/element-hq/synapse:v1.163.2",
+        "ghcr.io/element-hq/synapse:v1.167.1",
         debian("python3-psycopg2", "curl"),
         layer(archive.parent.name, fill),
         command=[],

@@ -3,7 +3,7 @@ name: matrix
 
 services:
   synapse:
-    image: ghcr.io/element-hq/synapse:v1.163.2
+    image: ghcr.io/element-hq/synapse:v1.167.1
     entrypoint: [python, -m, synapse.app.homeserver, --config-path, /config/homeserver.yaml]
     user: "991:991"
     environment:

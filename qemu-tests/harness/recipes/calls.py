@@ -13,7 +13,7 @@ ANSWERS = {"GROUP": "members"}
 def images():
     return [
         build(
-            "coturn/coturn:4.17.0",
+            "coturn/coturn:4.19.2",
             debian("coturn"),
             command=[],
             ports=["3478/tcp", "3478/udp", "5349/tcp", "5349/udp"],

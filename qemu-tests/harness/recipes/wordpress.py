@@ -61,7 +61,7 @@ def program_layer():
 
 def images():
     wordpress = build(
-        "wordpress:7.1.0-php8.3-apache",
+        "wordpress:7.2.0-php8.3-apache",
         program_layer(),
         command=["apache2-foreground"],
         ports=["80/tcp"],
@@ -71,7 +71,7 @@ def images():
         StopSignal="SIGWINCH",
     )
     mariadb = build(
-        "mariadb:10.11.18",
+        "mariadb:10.11.20",
         debian("mariadb-server-core", "mariadb-client-core"),
         command=["mariadbd"],
         ports=["3306/tcp"],

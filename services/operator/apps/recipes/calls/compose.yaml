@@ -42,7 +42,7 @@ services:
 
   relay:
     <<: *confined
-    image: coturn/coturn:4.17.0
+    image: coturn/coturn:4.19.2
     entrypoint: [sh, /etc/relay.sh]
     user: nobody
     mem_limit: 256m

@@ -8,7 +8,7 @@ x-confined: &confined
 services:
   synapse:
     <<: *confined
-    image: ghcr.io/element-hq/synapse:v1.163.2
+    image: ghcr.io/element-hq/synapse:v1.167.1
     entrypoint: [python, -m, synapse.app.homeserver, -c, /config/homeserver.yaml, -c, /config/settings.yaml]
     user: "991:991"
     environment:

@@ -7,7 +7,7 @@ x-confined: &confined
 # and open the setup wizard after an interrupted first start.
 x-nextcloud: &nextcloud
   <<: *confined
-  image: nextcloud:34.0.2-apache
+  image: nextcloud:34.0.7-apache
   user: www-data
   working_dir: /usr/src/nextcloud
   environment:

@@ -7,7 +7,7 @@ x-confined: &confined
 # image does not update it.
 x-wordpress: &wordpress
   <<: *confined
-  image: wordpress:7.1.0-php8.3-apache
+  image: wordpress:7.2.0-php8.3-apache
   user: www-data
   environment:
     SITE_URL: ${SERVICE_URL_WEB}
@@ -50,7 +50,7 @@ services:
 
   db:
     <<: *confined
-    image: mariadb:10.11.18
+    image: mariadb:10.11.20
     user: mysql
     entrypoint: [bash, /recipe/database.sh]
     environment:
