@@ -15,6 +15,5 @@ def test_cryptpad_gets_only_two_sites_and_the_login(tmp_path):
         "store 10 GiB of data",
         site.format("pad", 3000),
         site.format("pad-sandbox", 3000),
-        site.format("pad/cryptpad_websocket", 3003),
         "log in the users of these groups, and learn their names and email addresses: staff",
     ]

@@ -1,8 +1,8 @@
 services:
   cryptpad:
-    image: cryptpad/cryptpad:version-2026.2.2
-    # Workers inherit these options. CryptPad ignores a plugin that fails to load; --require does not.
-    entrypoint: [node, --require=./config/durable.cjs, --require=./lib/plugins/login, server.js]
+    image: cryptpad/cryptpad:version-2026.10.2
+    # All processes of CryptPad inherit --require.
+    entrypoint: [node, --require=./config/durable.cjs, config/start.cjs]
     user: "4001:4001"
     read_only: true
     cap_drop: [ALL]
@@ -11,7 +11,7 @@ services:
     restart: always
     x-restart-unhealthy: true
     mem_limit: 1g
-    expose: [3000, 3003]
+    expose: [3000]
     environment:
       MAIN_URL: ${SERVICE_URL_CRYPTPAD_3000}
       SANDBOX_URL: ${SANDBOX_URL:-}
@@ -20,9 +20,11 @@ services:
       - customize:/cryptpad/customize
       - data:/cryptpad/data
     configs:
+      - { source: start, target: /cryptpad/config/start.cjs }
       - { source: server, target: /cryptpad/config/config.js }
+      - { source: infra, target: /cryptpad/config/infra.js }
       - { source: durable, target: /cryptpad/config/durable.cjs }
-      - { source: login, target: /cryptpad/lib/plugins/login/index.js }
+      - { source: login, target: /cryptpad/config/login.cjs }
       - { source: redirect, target: /cryptpad/www/login-redirect.js }
       - { source: client, target: /cryptpad/customize.dist/application_config.js }
     healthcheck:
@@ -34,7 +36,9 @@ services:
 volumes: { customize: {}, data: {} }
 
 configs:
+  start: { file: ./start.cjs }
   server: { file: ./config.cjs }
+  infra: { file: ./infra.cjs }
   durable: { file: ./durable.cjs }
   login: { file: ./login.cjs }
   redirect: { file: ./login-redirect.js }

@@ -1,13 +1,8 @@
 // The settings of CryptPad's server.
 
-const { MAIN_URL, SANDBOX_URL } = process.env;
-
 module.exports = {
-  ...require("./config.example"),
-  httpUnsafeOrigin: MAIN_URL,
-  httpSafeOrigin: SANDBOX_URL || MAIN_URL.replace(".", "-sandbox."),
-  httpAddress: "0.0.0.0",
-  maxWorkers: 1,
+  ...require("../config.local/config.example"),
+  maxWorkers: { core: 1, http: 1, storage: 1, "storage-http": 1 },
   blockDailyCheck: true,
   logPath: false,
   logToStdout: true,
