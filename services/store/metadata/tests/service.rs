@@ -12,7 +12,7 @@
 #[allow(dead_code, reason = "the harness serves other tests, too")]
 mod harness;
 
-use harness::{Client, FakeBlocks, TestNode, block};
+use harness::{Client, FakeBlocks, TestNode};
 use protocol::block::{BlockRef, HashKey};
 use protocol::bucket_settings::SettingKind;
 use protocol::metadata::{
@@ -495,7 +495,7 @@ fn put_waits_for_a_deletion_and_never_references_a_lost_block() {
     // The other block's writer is gone.
     client.send(0, put(bucket, "lost", &[lost]));
     client.send(0, put(bucket, "kept", &[kept]));
-    let other = client.send(0, put(bucket, "other", &[block(3)]));
+    let other = client.send(0, put(bucket, "other", &[test_node.blocks.commit(3)]));
     test_node.blocks.commit(2);
     assert_eq!(client.receive().0, other, "only the third put did not wait");
     test_node.blocks.change(|state| state.hold_deletes = false);
@@ -504,8 +504,13 @@ fn put_waits_for_a_deletion_and_never_references_a_lost_block() {
     std::assert_matches!(outcomes[0].1.result, Err(MetadataError::Unavailable(_)));
     assert!(outcomes[1].1.result.is_ok());
     assert_eq!(keys(&mut client, bucket), ["kept", "other"]);
-    // The same applies later: the block was deleted recently, so the service checks that it exists.
-    // The put succeeds once the block is committed again.
+    let late = client.call(put(bucket, "lost", &[lost]));
+    std::assert_matches!(late, Err(MetadataError::Unavailable(_)));
+    // The same applies after a restart. The put succeeds once the block is committed again.
+    let blocks = test_node.blocks.clone();
+    test_node.stop();
+    let test_node = TestNode::start_with(directory.path(), blocks);
+    let mut client = test_node.connect();
     let late = client.call(put(bucket, "lost", &[lost]));
     std::assert_matches!(late, Err(MetadataError::Unavailable(_)));
     test_node.blocks.commit(1);

@@ -7,7 +7,7 @@
 //! 2. The sweep calls [`Fence::begin`] before it checks for references, and deletes only the blocks
 //!    that no write holds.
 //! 3. The sweep calls [`Fence::end`] when the block-store has answered. The waiting writes
-//!    continue, and learn which of their blocks may have been deleted.
+//!    continue.
 //!
 //! The module documentation of `sweep.rs` has the full correctness argument. Writes and the sweep
 //! run on the same thread, so no other task runs between two awaits of a function.
@@ -17,13 +17,6 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use tokio::sync::Notify;
-
-/// The maximum number of deleted blocks that are tracked individually in each span of [`SPAN_MS`].
-const RECENT_DELETIONS_MAX: usize = 1 << 16;
-/// A deleted block is remembered for one to two of these spans, in milliseconds. That is far longer
-/// than a call can stay unread: the supervisor kills a process whose event loop is blocked for 15
-/// seconds.
-const SPAN_MS: u64 = 10 * 60 * 1_000;
 
 /// The blocks that writes hold, and the blocks that the sweep is deleting.
 #[derive(Default)]
@@ -38,7 +31,6 @@ struct State {
     held: HashMap<BlockRef, u32>,
     /// The blocks that the sweep is deleting, until the block-store has answered.
     deleting: HashSet<BlockRef>,
-    deleted: RecentDeletions,
 }
 
 /// A guard that protects a write's blocks from the sweep until it is dropped.
@@ -70,13 +62,9 @@ impl Drop for Entry {
 }
 
 impl Fence {
-    /// Holds `blocks` for a write, once none of them is being deleted. Also returns the blocks that
-    /// were deleted recently: the caller must check that they have been stored again.
-    pub(crate) async fn enter(
-        self: &Rc<Self>,
-        blocks: &[BlockRef],
-        now_ms: u64,
-    ) -> (Entry, Vec<BlockRef>) {
+    /// Holds `blocks` for a write, once none of them is being deleted. The caller must then check
+    /// that they still exist.
+    pub(crate) async fn enter(self: &Rc<Self>, blocks: &[BlockRef]) -> Entry {
         loop {
             let finished = self.deletion_ended.notified();
             let busy = {
@@ -93,14 +81,8 @@ impl Fence {
         for block in blocks {
             *state.held.entry(*block).or_default() += 1;
         }
-        state.deleted.forget_old(now_ms);
-        let recently_swept = blocks
-            .iter()
-            .filter(|block| state.deleted.may_contain(block))
-            .copied()
-            .collect();
         let (fence, blocks) = (self.clone(), blocks.to_vec());
-        (Entry { fence, blocks }, recently_swept)
+        Entry { fence, blocks }
     }
 
     /// Begins to delete the `blocks` that no write holds, and returns them. Writes that reference
@@ -115,73 +97,15 @@ impl Fence {
         free
     }
 
-    /// Ends the deletion, after the block-store has answered or failed to. `deleted` lists the
-    /// blocks that may now be gone.
-    pub(crate) fn end(&self, deleted: &[BlockRef], now_ms: u64) {
-        let mut state = self.state.borrow_mut();
-        state.deleting.clear();
-        state.deleted.remember(deleted, now_ms);
-        drop(state);
+    /// Ends the deletion, after the block-store has answered or failed to.
+    pub(crate) fn end(&self) {
+        self.state.borrow_mut().deleting.clear();
         self.deletion_ended.notify_waiters();
     }
 
     /// Whether a write in progress references `block`.
     pub(crate) fn is_held(&self, block: &BlockRef) -> bool {
         self.state.borrow().held.contains_key(block)
-    }
-}
-
-/// Recently deleted blocks, in two time windows. Only a prefix of each block ID is kept: a
-/// collision costs just one extra query to the block-store.
-#[derive(Default)]
-struct RecentDeletions {
-    current: HashSet<u64>,
-    previous: HashSet<u64>,
-    current_since_ms: u64,
-    /// Set if there were too many blocks to remember: until this time, every block counts as
-    /// deleted.
-    all_until_ms: Option<u64>,
-}
-
-impl RecentDeletions {
-    fn remember(&mut self, blocks: &[BlockRef], now_ms: u64) {
-        self.forget_old(now_ms);
-        for block in blocks {
-            if self.current.len() == RECENT_DELETIONS_MAX {
-                self.all_until_ms = Some(now_ms + 2 * SPAN_MS);
-                return;
-            }
-            if self.current.is_empty() {
-                self.current_since_ms = now_ms;
-            }
-            self.current.insert(Self::id_prefix(block));
-        }
-    }
-
-    fn forget_old(&mut self, now_ms: u64) {
-        if self.all_until_ms.is_some_and(|until| until <= now_ms) {
-            self.all_until_ms = None;
-        }
-        if (self.current.is_empty() && self.previous.is_empty())
-            || now_ms < self.current_since_ms + SPAN_MS
-        {
-            return;
-        }
-        self.previous = std::mem::take(&mut self.current);
-        self.current_since_ms = now_ms;
-    }
-
-    fn may_contain(&self, block: &BlockRef) -> bool {
-        let prefix = Self::id_prefix(block);
-        self.all_until_ms.is_some()
-            || self.current.contains(&prefix)
-            || self.previous.contains(&prefix)
-    }
-
-    fn id_prefix(block: &BlockRef) -> u64 {
-        // A block ID is already a hash.
-        let prefix = block.id.0.first_chunk::<8>();
-        prefix.map_or(0, |bytes| u64::from_be_bytes(*bytes))
     }
 }
 
@@ -210,60 +134,29 @@ mod tests {
     #[test]
     fn block_held_by_a_write_is_not_deleted() {
         let fence = Rc::new(Fence::default());
-        let (entry, recently_swept) = now(fence.enter(&[block(1), block(2)], 0)).unwrap();
-        assert!(recently_swept.is_empty());
+        let entry = now(fence.enter(&[block(1), block(2)])).unwrap();
         assert_eq!(fence.begin([block(1), block(3)]), [block(3)]);
-        fence.end(&[block(3)], 0);
+        fence.end();
         drop(entry);
         assert_eq!(fence.begin([block(1)]), [block(1)]);
     }
 
     #[test]
-    fn write_waits_for_deletion_and_learns_its_result() {
+    fn write_waits_for_the_deletion_of_its_own_blocks() {
         let fence = Rc::new(Fence::default());
         fence.begin([block(1)]);
         let blocks = [block(1)];
-        let mut held = Box::pin(fence.enter(&blocks, 0));
+        let mut held = Box::pin(fence.enter(&blocks));
         assert!(now(&mut held).is_none());
-        fence.end(&[block(1)], 0);
-        let (_entry, recently_swept) = now(held).unwrap();
-        assert_eq!(recently_swept, [block(1)]);
-        // A write of an unrelated block is unaffected.
-        assert!(now(fence.enter(&[block(2)], 0)).unwrap().1.is_empty());
-    }
-
-    #[test]
-    fn deleted_blocks_are_remembered_for_one_to_two_spans() {
-        let fence = Rc::new(Fence::default());
-        fence.begin([block(1)]);
-        fence.end(&[block(1)], 1_000);
-        assert_eq!(
-            now(fence.enter(&[block(1)], 1_000 + SPAN_MS)).unwrap().1,
-            [block(1)]
-        );
-        assert_eq!(
-            now(fence.enter(&[block(1)], 1_000 + 2 * SPAN_MS))
-                .unwrap()
-                .1,
-            []
-        );
-    }
-
-    #[test]
-    fn overflow_marks_every_block_as_recently_swept() {
-        let fence = Rc::new(Fence::default());
-        let many: Vec<BlockRef> = (0..=RECENT_DELETIONS_MAX as u32).map(block).collect();
-        fence.begin(many.iter().copied());
-        fence.end(&many, 0);
-        let other = block(u32::MAX);
-        assert_eq!(now(fence.enter(&[other], 1)).unwrap().1, [other]);
-        assert_eq!(now(fence.enter(&[other], 3 * SPAN_MS)).unwrap().1, []);
+        assert!(now(fence.enter(&[block(2)])).is_some());
+        fence.end();
+        assert!(now(held).is_some());
     }
 
     #[test]
     fn kept_hold_outlives_its_write() {
         let fence = Rc::new(Fence::default());
-        now(fence.enter(&[block(1)], 0)).unwrap().0.keep();
+        now(fence.enter(&[block(1)])).unwrap().keep();
         assert!(fence.is_held(&block(1)));
         assert!(fence.begin([block(1)]).is_empty());
     }

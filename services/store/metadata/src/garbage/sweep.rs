@@ -32,11 +32,11 @@
 //!    fence makes the put wait for this answer, and case 4 applies.
 //! 4. The put reaches the fence after the answer to step 3. If the writer's pin has held since step
 //!    1, the block-store has not deleted the block. If the pin was lost, because the frontend or
-//!    the block-store died while the put was in flight, the block may be gone. The fence remembers
-//!    deleted blocks for longer than a call can stay unread. For such a block, the service asks the
-//!    block-store whether the block exists (again). The block cannot vanish after this query,
-//!    because the put is in the fence by then. If the block is gone, the service refuses the put,
-//!    and nothing becomes visible.
+//!    the block-store died while the put was in flight, the block may be gone. So the service asks
+//!    the block-store whether the block exists. The block cannot vanish after this query, because
+//!    the put is in the fence by then. If the block is gone, the service refuses the put, and
+//!    nothing becomes visible. It asks for every put, because it cannot know how long the put was
+//!    delayed, or what an earlier process has deleted.
 //!
 //! A put that *copies* an object must use blocks that are referenced at the instant at which it
 //! takes effect, or it is refused. Step 2 reads the same reference counts.
@@ -275,19 +275,20 @@ impl Sweep {
         })
     }
 
-    /// Whether the block-store has the block. An error means that it did not answer, or cannot
-    /// confirm the block.
-    pub(crate) async fn exists(&self, block: &BlockRef) -> Result<bool, MetadataError> {
-        let open = BlockCall::Open {
-            block: *block,
-            next: None,
-            recheck: false,
-        };
-        match self.call(&open).await? {
-            Ok(_) => Ok(true),
-            Err(BlockError::NoSuchBlock) => Ok(false),
-            Err(error) => Err(unavailable(error)),
+    /// Fails unless the block-store has all of these blocks.
+    pub(crate) async fn check_blocks_exist(
+        &self,
+        blocks: &[BlockRef],
+    ) -> Result<(), MetadataError> {
+        for page in blocks.chunks(LIST_MAX) {
+            let blocks = page.to_vec();
+            match self.call(&BlockCall::Missing { blocks }).await? {
+                Ok(BlockAnswer::Missing(missing)) if missing.is_empty() => {}
+                Ok(BlockAnswer::Missing(_)) => return Err(block_deleted_error()),
+                other => return Err(unexpected(other)),
+            }
         }
+        Ok(())
     }
 
     /// Drops the parts of dead uploads, and deletes garbage that is old enough, in the shards that
@@ -429,10 +430,8 @@ impl Sweep {
         if fenced.is_empty() {
             return Ok(0);
         }
-        let deleted = self.delete_fenced(fenced.clone(), since).await;
-        // If the call failed, any of the fenced blocks may be gone.
-        let now_ms = self.proposer.clock().since_boot_ms();
-        self.fence.end(deleted.as_ref().unwrap_or(&fenced), now_ms);
+        let deleted = self.delete_fenced(fenced, since).await;
+        self.fence.end();
         let deleted = deleted?;
         self.passes.forget(&deleted);
         Ok(deleted.len() as u64)
@@ -580,7 +579,7 @@ async fn referenced_by(rows: &Shard, blocks: &[BlockRef]) -> Result<Vec<bool>, M
 }
 
 /// The error for a write whose blocks no longer exist.
-pub(crate) fn block_deleted_error() -> MetadataError {
+fn block_deleted_error() -> MetadataError {
     let why = "a block was garbage-collected during the upload; upload the object again";
     unavailable(why)
 }

@@ -14,7 +14,7 @@ use crate::error::{refused, unavailable};
 use crate::garbage::fence::Fence;
 use crate::garbage::lifecycle;
 use crate::garbage::space::Space;
-use crate::garbage::sweep::{self, Extent, PassRequests, Sweep};
+use crate::garbage::sweep::{Extent, PassRequests, Sweep};
 use crate::proposer::{Failure, Proposer};
 use crate::serving::authorizations::Basis;
 use crate::serving::buckets::{Buckets, NewBucket};
@@ -30,7 +30,7 @@ use crate::serving::volumes::VolumeSession;
 use crate::serving::zone_reads::Neighbours;
 use metadata_raft::{Consensus, Shard};
 use metadata_state::{Allowance, AnyChange, FreshKey, Outcome, names};
-use protocol::block::{BlockRef, Epoch};
+use protocol::block::Epoch;
 use protocol::bucket_settings::SettingKind;
 use protocol::bus::Accept;
 use protocol::metadata::{
@@ -520,9 +520,8 @@ impl Service {
             }
             BlockGuard::Unwitnessed => return Err(MetadataError::BlocksStale(Vec::new()).into()),
         }
-        let now_ms = self.proposer.clock().since_boot_ms();
-        let (entry, recently_swept) = self.fence.enter(blocks, now_ms).await;
-        self.check_blocks_exist(&recently_swept).await?;
+        let entry = self.fence.enter(blocks).await;
+        Box::pin(self.sweep.check_blocks_exist(blocks)).await?;
         // Checked at the last moment, because the previous steps took time.
         self.check_lease(basis)?;
         if !self.is_alone() {
@@ -547,19 +546,6 @@ impl Service {
             self.proposer.propose_locally(registry, change).await
         };
         self.registry_lease.change(propose).await
-    }
-
-    /// Checks that recently swept blocks have been stored again.
-    pub(crate) async fn check_blocks_exist(
-        &self,
-        recently_swept: &[BlockRef],
-    ) -> Result<(), MetadataError> {
-        for block in recently_swept {
-            if !Box::pin(self.sweep.exists(block)).await? {
-                return Err(sweep::block_deleted_error());
-            }
-        }
-        Ok(())
     }
 }
 

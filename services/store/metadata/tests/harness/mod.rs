@@ -376,20 +376,19 @@ impl FakeBlocks {
             .collect()
     }
 
+    /// Answers calls concurrently, as the real one does.
     fn serve(&self, channel: &Channel) {
-        while let Some(Numbered { id, body }) = receive::<Blocks, Numbered<BlockCall>>(channel) {
-            if self.state.lock().unwrap().offline {
-                return;
-            }
-            let body = self.answer(body);
-            let answer = Numbered { id, body };
-            if channel
-                .send_message::<Blocks>(&answer, &[], SendFlags::empty())
-                .is_err()
+        std::thread::scope(|threads| {
+            while let Some(Numbered { id, body }) = receive::<Blocks, Numbered<BlockCall>>(channel)
+                && !self.state.lock().unwrap().offline
             {
-                return;
+                threads.spawn(move || {
+                    let body = self.answer(body);
+                    let answer = Numbered { id, body };
+                    channel.send_message::<Blocks>(&answer, &[], SendFlags::empty())
+                });
             }
-        }
+        });
     }
 
     fn answer(&self, call: BlockCall) -> Result<BlockAnswer, BlockError> {
@@ -470,7 +469,10 @@ impl FakeBlocks {
             BlockCall::ReserveForVolumes { .. } => Ok(BlockAnswer::Done),
             BlockCall::Disks => Ok(BlockAnswer::Disks(Vec::new())),
             BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
-            BlockCall::Missing { .. } => Ok(BlockAnswer::Missing(Vec::new())),
+            BlockCall::Missing { mut blocks } => {
+                blocks.retain(|block| !state.blocks.contains_key(block));
+                Ok(BlockAnswer::Missing(blocks))
+            }
             other => panic!("unexpected call from metadata: {other:?}"),
         }
     }
