@@ -28,6 +28,7 @@ SLOW_FILES = [
     "test_cluster_status.py", "test_node_failures.py", "test_garbage.py", "test_console.py",
     "test_console_users.py", "test_released.py", "test_released_commands.py", "test_host_names.py",
     "test_updates.py", "test_lost_first_node.py", "test_volume_format.py", "test_volume_integrity.py",
+    "test_volume_removal.py",
     "test_year.py", "test_outages.py", "test_settings.py",
     "test_two_releases.py", "test_functions.py", "test_own_services.py", "test_examples.py",
     "test_hour_of_faults.py", "test_servers.py", "test_real_applications.py",
