@@ -307,7 +307,8 @@ pub enum BlockCall {
         blocks: Vec<BlockRef>,
     },
     /// From metadata and from a restore: which of these blocks are neither on this node nor on a
-    /// reachable replica → [`BlockAnswer::Missing`]. Reads no contents. No side effect.
+    /// reachable replica → [`BlockAnswer::Missing`]. Reads no contents. It first clears their marks,
+    /// so no earlier sweep removes the others; writes on a standalone node rely on that.
     Missing {
         /// At most [`LIST_MAX`].
         blocks: Vec<BlockRef>,

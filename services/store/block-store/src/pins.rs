@@ -6,7 +6,7 @@
 //! 1. Only Delete and DropStrays remove a block, and only if the same connection has marked the
 //!    block and it has no pin.
 //! 2. Pinning a block removes its mark. So does any reply that reports the block as present to
-//!    another node.
+//!    another node or to metadata.
 //! 3. A mark belongs to the connection that set it last. So with two concurrent sweeps, neither
 //!    removes a block that only the other has checked.
 //!
@@ -197,8 +197,7 @@ impl Pins {
         &self.delegated
     }
 
-    /// Removes the mark of a block, because it was reported to another node as present, or because
-    /// it was removed.
+    /// Removes the mark of a block, because it was reported as present, or because it was removed.
     pub(crate) fn unmark(&mut self, local_id: LocalId) {
         self.marks.remove(&local_id);
     }

@@ -45,6 +45,8 @@ pub struct Store<D: Disk> {
     pub(crate) replication: Rc<Replication<D>>,
     memory_files: MemoryFiles,
     is_stopping: Cell<bool>,
+    /// Held from the check of a block's mark until its removal, which awaits the disk for a record.
+    removal: tokio::sync::Mutex<()>,
 }
 
 /// The state of one connection.
@@ -135,6 +137,7 @@ impl<D: Disk + Clone> Store<D> {
             replication: Rc::new(replication.map_err(Error::Directory)?),
             memory_files: MemoryFiles::new(),
             is_stopping: Cell::new(false),
+            removal: Default::default(),
         };
         store.load_scrub_time().await;
         store.load_disk_scrubs().await;
@@ -424,6 +427,7 @@ impl<D: Disk> Store<D> {
             }
             BlockCall::Missing { blocks } => {
                 check_list(&blocks)?;
+                self.cancel_deletion(&blocks).await;
                 BlockAnswer::Missing(self.replication.find_missing(blocks).await?)
             }
             BlockCall::Backlog => BlockAnswer::Backlog(self.replication.backlog()?),

@@ -49,7 +49,6 @@ use cluster::recovery::Exclusions;
 use cluster::roster::Cluster;
 use cluster::service_schedule::{AppSpawner, ServiceSchedule};
 use cluster::{former_replicas, health, voter_changes};
-use garbage::fence::Fence;
 use garbage::space::Space;
 use garbage::{lifecycle, sweep};
 use metadata_raft::PeerLinks;
@@ -221,7 +220,6 @@ impl Parts {
         let store = Rc::new(store);
         let proposer = Rc::new(Proposer::new(store.clone(), data_dir, clock, peer_links));
         let registry_lease = Rc::new(RegistryLease::new(proposer.clone()));
-        let fence = Rc::new(Fence::default());
         let blocks = || Link::in_scope(bus.clone(), "block-store", UPKEEP);
         let membership = Link::in_scope(bus.clone(), "membership", ROSTER);
         let cluster = Cluster::new(proposer.clone(), membership, key, is_founder);
@@ -235,13 +233,7 @@ impl Parts {
         let initial_copies = initial_copies.filter(|_| is_founder);
         let block_layout = BlockLayout::new(proposer.clone(), blocks(), key, initial_copies);
         let space = Rc::new(Space::of(root));
-        let sweep = sweep::Sweep::new(
-            proposer.clone(),
-            fence.clone(),
-            space.clone(),
-            blocks(),
-            data_dir,
-        );
+        let sweep = sweep::Sweep::new(proposer.clone(), space.clone(), blocks(), data_dir);
         let sweep = Rc::new(sweep);
         let rollback = RollbackDetector::new(proposer.clone(), blocks(), sweep.clone());
         let rollback = Rc::new(rollback);
@@ -262,7 +254,6 @@ impl Parts {
             node_space: NodeSpace::new(proposer.clone(), space.clone()),
             neighbours: Default::default(),
             proposer,
-            fence,
             keyring,
             key_uses: KeyUses::open(data_dir),
             sweep,

@@ -309,6 +309,7 @@ impl<D: Disk> Store<D> {
         let mut removed_blocks = Vec::new();
         let mut packs = BTreeSet::new();
         for block in blocks {
+            let _removal = self.removal.lock().await;
             let local_id = LocalId::from(&block);
             if !self.shared.pins.borrow().is_condemned(session, local_id) {
                 continue;
@@ -339,6 +340,16 @@ impl<D: Disk> Store<D> {
             self.packs.remove_if_empty(pack).await?;
         }
         Ok(BlockAnswer::Deleted(removed_blocks))
+    }
+
+    /// Afterwards, each of the blocks is gone or needs a new mark. A Delete can outlast the process
+    /// that sent it, and so its fence.
+    pub(crate) async fn cancel_deletion(&self, blocks: &[BlockRef]) {
+        let _removal = self.removal.lock().await;
+        let mut pins = self.shared.pins.borrow_mut();
+        for block in blocks {
+            pins.unmark(LocalId::from(block));
+        }
     }
 }
 

@@ -108,6 +108,38 @@ fn concurrent_sweeps_never_remove_an_acknowledged_block() {
 }
 
 #[test]
+fn delete_in_progress_removes_no_block_that_was_reported_as_present() {
+    run(async {
+        let data = tempfile::tempdir().unwrap();
+        let node = Node::start(data.path(), TestDisk::default()).await;
+        let (writer, sweep) = (node.connect(), node.connect());
+        let mut counts = Vec::new();
+        for delay in 0..30 {
+            let mut blocks = Vec::new();
+            for seed in 0..4 {
+                blocks.push(put_small(&writer, &test_bytes(seed, 100)).await.unwrap());
+            }
+            blocks.push(put_file(&writer, &test_bytes(4, 100)).await.unwrap());
+            unpin(&writer, &blocks).await;
+            assert_eq!(condemn(&sweep, &blocks).await, blocks);
+            let query = async {
+                for _ in 0..delay {
+                    tokio::task::yield_now().await;
+                }
+                let blocks = blocks.iter().rev().copied().collect();
+                call(&writer, BlockCall::Missing { blocks }).await.unwrap()
+            };
+            let (mut deleted, (answer, _)) = tokio::join!(delete(&sweep, &blocks), query);
+            deleted.reverse();
+            std::assert_matches!(answer, BlockAnswer::Missing(missing) if missing == deleted);
+            counts.push(deleted.len());
+        }
+        let has_overlapped = counts.iter().any(|count| (1..5).contains(count));
+        assert!(has_overlapped, "{counts:?}");
+    });
+}
+
+#[test]
 fn only_the_last_connection_to_condemn_can_delete() {
     run(async {
         let data = tempfile::tempdir().unwrap();

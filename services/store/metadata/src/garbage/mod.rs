@@ -9,7 +9,7 @@
 //! - `lifecycle.rs`: how lifecycle rules remove objects and uploads
 //! - `space.rs`: when the disk counts as full, and how the database releases space
 
-pub(crate) mod fence;
+mod fence;
 pub(crate) mod lifecycle;
 pub(crate) mod space;
 pub(crate) mod sweep;

@@ -33,10 +33,10 @@
 //! 4. The put reaches the fence after the answer to step 3. If the writer's pin has held since step
 //!    1, the block-store has not deleted the block. If the pin was lost, because the frontend or
 //!    the block-store died while the put was in flight, the block may be gone. So the service asks
-//!    the block-store whether the block exists. The block cannot vanish after this query, because
-//!    the put is in the fence by then. If the block is gone, the service refuses the put, and
-//!    nothing becomes visible. It asks for every put, because it cannot know how long the put was
-//!    delayed, or what an earlier process has deleted.
+//!    the block-store whether the block exists. The block cannot vanish after this query: the put is
+//!    in the fence by then, and the query clears the marks of an earlier process. If the block is
+//!    gone, the service refuses the put, and nothing becomes visible. It asks for every put,
+//!    because it cannot know how long the put was delayed, or what an earlier process has deleted.
 //!
 //! A put that *copies* an object must use blocks that are referenced at the instant at which it
 //! takes effect, or it is refused. Step 2 reads the same reference counts.
@@ -54,7 +54,7 @@ mod shared;
 
 use crate::block_store;
 use crate::error::unavailable;
-use crate::garbage::fence::Fence;
+use crate::garbage::fence::{Entry, Fence};
 use crate::garbage::space::Space;
 use crate::proposer::{self, Failure, Leader, Proposer, search_deadline};
 
@@ -75,13 +75,15 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// The age at which garbage is deleted, in milliseconds. Until then, readers may still receive the
 /// blocks of a replaced object.
 const GRACE_MS: u64 = 60 * 1_000;
 /// How long a block must have been unreferenced before the hourly pass deletes it, in milliseconds.
 const ORPHAN_GRACE_MS: u64 = 60 * 60 * 1_000;
+/// How long a write waits for the block-store to report whether its blocks exist.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time from the start to the first pass. Some nodes are never on for an hour.
 const FIRST_PASS_DELAY: Duration = Duration::from_secs(10 * 60);
 /// The time between passes.
@@ -173,14 +175,13 @@ impl PassRequests {
 impl Sweep {
     pub(crate) fn new(
         proposer: Rc<Proposer>,
-        fence: Rc<Fence>,
         space: Rc<Space>,
         blocks: Link<Blocks>,
         data_dir: &Path,
     ) -> Self {
         Self {
             proposer,
-            fence,
+            fence: Rc::default(),
             space,
             blocks,
             reported: RefCell::default(),
@@ -275,20 +276,21 @@ impl Sweep {
         })
     }
 
-    /// Fails unless the block-store has all of these blocks.
-    pub(crate) async fn check_blocks_exist(
-        &self,
-        blocks: &[BlockRef],
-    ) -> Result<(), MetadataError> {
+    /// Keeps this node's sweep from the blocks of a write. Fails if one of them is already gone.
+    pub(crate) async fn hold(&self, blocks: &[BlockRef]) -> Result<Entry, MetadataError> {
+        let entry = self.fence.enter(blocks).await;
         for page in blocks.chunks(LIST_MAX) {
             let blocks = page.to_vec();
-            match self.call(&BlockCall::Missing { blocks }).await? {
-                Ok(BlockAnswer::Missing(missing)) if missing.is_empty() => {}
-                Ok(BlockAnswer::Missing(_)) => return Err(block_deleted_error()),
-                other => return Err(unexpected(other)),
+            let call = BlockCall::Missing { blocks };
+            let answer = timeout(QUERY_TIMEOUT, block_store::ask(&self.blocks, &call)).await;
+            let answer = answer.map_err(|_| unavailable("the block-store is not responding"))?;
+            match answer.map_err(unavailable)? {
+                BlockAnswer::Missing(missing) if missing.is_empty() => {}
+                BlockAnswer::Missing(_) => return Err(block_missing_error()),
+                _ => return Err(unavailable(block_store::UNEXPECTED_RESPONSE)),
             }
         }
-        Ok(())
+        Ok(entry)
     }
 
     /// Drops the parts of dead uploads, and deletes garbage that is old enough, in the shards that
@@ -579,8 +581,8 @@ async fn referenced_by(rows: &Shard, blocks: &[BlockRef]) -> Result<Vec<bool>, M
 }
 
 /// The error for a write whose blocks no longer exist.
-fn block_deleted_error() -> MetadataError {
-    let why = "a block was garbage-collected during the upload; upload the object again";
+fn block_missing_error() -> MetadataError {
+    let why = "a block of the upload is no longer stored; upload the object again";
     unavailable(why)
 }
 

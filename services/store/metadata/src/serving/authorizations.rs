@@ -51,7 +51,7 @@ impl Service {
     }
 
     /// Checks that this node may use its copy of the registry now.
-    pub(super) fn check_lease(&self, basis: Basis) -> Result<(), MetadataError> {
+    fn check_lease(&self, basis: Basis) -> Result<(), MetadataError> {
         if !matches!(basis, Basis::Nothing) && !self.registry_lease.is_held() {
             let why = "cannot check permissions: the leader of shard 0 is unreachable; try again";
             return Err(unavailable(why));

@@ -11,7 +11,6 @@ use crate::cluster::replica_progress;
 use crate::cluster::roster::Cluster;
 use crate::cluster::service_schedule::ServiceSchedule;
 use crate::error::{refused, unavailable};
-use crate::garbage::fence::Fence;
 use crate::garbage::lifecycle;
 use crate::garbage::space::Space;
 use crate::garbage::sweep::{Extent, PassRequests, Sweep};
@@ -46,7 +45,6 @@ use std::rc::Rc;
 pub(crate) struct Service {
     pub(crate) proposer: Rc<Proposer>,
     pub(crate) buckets: Buckets,
-    pub(crate) fence: Rc<Fence>,
     pub(crate) keyring: Keyring,
     pub(crate) key_uses: KeyUses,
     pub(crate) sweep: Rc<Sweep>,
@@ -499,7 +497,17 @@ impl Service {
         basis: Basis,
         guard: BlockGuard,
     ) -> Result<Reply, Failure> {
-        let group = self.proposer.shard(bucket);
+        let (group, blocks) = (
+            self.proposer.shard(bucket),
+            metadata_state::new_blocks(&change),
+        );
+        // Before the admission, which delays the changes of the registry.
+        let entry = match guard {
+            BlockGuard::LocalFence if !blocks.is_empty() => {
+                Some(Box::pin(self.sweep.hold(blocks)).await?)
+            }
+            _ => None,
+        };
         // The proposal would revoke the leases, too. But that can take seconds, and the check of
         // the registry lease must come at the last moment.
         let _pause = group.pause_read_leases(Some(bucket)).await;
@@ -507,7 +515,6 @@ impl Service {
         // Checked again, because the revision may have changed while this write waited for its
         // admission.
         self.admit(basis)?;
-        let blocks = metadata_state::new_blocks(&change);
         if blocks.is_empty() {
             let change = AnyChange::from(change).metered(allowance);
             return self.proposer.propose_locally(group, change).await;
@@ -520,10 +527,6 @@ impl Service {
             }
             BlockGuard::Unwitnessed => return Err(MetadataError::BlocksStale(Vec::new()).into()),
         }
-        let entry = self.fence.enter(blocks).await;
-        Box::pin(self.sweep.check_blocks_exist(blocks)).await?;
-        // Checked at the last moment, because the previous steps took time.
-        self.check_lease(basis)?;
         if !self.is_alone() {
             // In a cluster, the local fence is no longer enough.
             let why = "this node has just joined a cluster; try again";
@@ -531,7 +534,9 @@ impl Service {
         }
         let change = AnyChange::from(change).metered(allowance);
         let outcome = self.proposer.propose_locally(group, change).await;
-        if let Err(Failure::Failed(MetadataError::Unavailable(_))) = outcome {
+        if let (Err(Failure::Failed(MetadataError::Unavailable(_))), Some(entry)) =
+            (&outcome, entry)
+        {
             entry.keep();
         }
         outcome

@@ -68,7 +68,7 @@
 //! *Strays* are referenced blocks that belong to other nodes. They are removed in the same steps,
 //! but in step 3 their assigned nodes confirm that they hold a copy.
 
-use super::{Sweep, block_deleted_error, unexpected};
+use super::{Sweep, block_missing_error, unexpected};
 use crate::error::unavailable;
 use futures_util::future::try_join_all;
 use metadata_state::AnyChange;
@@ -154,7 +154,7 @@ impl Sweep {
             let (blocks, recheck) = (page.to_vec(), barriers.map(<[Epoch]>::to_vec));
             match self.call(&BlockCall::Confirm { blocks, recheck }).await? {
                 Ok(BlockAnswer::Confirmed(confirmed)) => epochs.extend(confirmed),
-                Err(BlockError::NoSuchBlock) => return Err(block_deleted_error()),
+                Err(BlockError::NoSuchBlock) => return Err(block_missing_error()),
                 other => return Err(unexpected(other)),
             }
         }
