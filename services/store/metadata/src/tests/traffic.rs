@@ -129,6 +129,7 @@ fn head_of_an_object_travels_without_its_content() {
         let bucket = world.bucket("n1", "photos").await;
         let change = put_content(bucket, "k", 4_000, Content::Inline(vec![7; 4_000]));
         world.call("n1", Operation::Change(change)).await.unwrap();
+        sleep(Duration::from_secs(1)).await; // The spare follower gets the write later.
         let head = async || {
             let (key, version) = ("k".into(), None);
             let request = HeadObject {
