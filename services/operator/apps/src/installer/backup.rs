@@ -38,9 +38,10 @@ impl Installer<'_> {
         let (copy, s3) = (server.next(), LocalS3::open(self.data)?);
         let backups = self.backups(&s3, name, true)?;
         let existing = origins(&backups);
-        let members = self.records().member_rows()?;
-        let (own, others) = members.split_first().ok_or(Error::KeyUnknown)?;
-        let others: Vec<&str> = others.iter().map(|one| field(one, "key")).collect();
+        let nodes = self.records().node_rows()?;
+        let (own, others) = nodes.split_first().ok_or(Error::KeyUnknown)?;
+        let others = others.iter().filter(|one| field(one, "state") != "left");
+        let others: Vec<&str> = others.map(|one| field(one, "key")).collect();
         let origin = origin_after(own, &existing);
         let expired = retention.expired(&existing, &origin.node_key, &others);
         self.change.discard(&copy)?; // left by an interrupted command

@@ -259,15 +259,21 @@ impl Records<'_> {
             .map_err(Error::NodeKey)
     }
 
-    /// The rows of the command `members`, without former members. This node comes first.
+    /// The rows of the command `members`. This node comes first, even if it has left.
+    pub(crate) fn node_rows(self) -> Result<Vec<serde_json::Value>> {
+        let rows = query(self.context.data, &["members"])?;
+        Ok(serde_json::from_value(rows)?)
+    }
+
+    /// The rows of the current members.
     pub(crate) fn member_rows(self) -> Result<Vec<serde_json::Value>> {
-        let mut rows: Vec<_> = serde_json::from_value(query(self.context.data, &["members"])?)?;
+        let mut rows = self.node_rows()?;
         rows.retain(|row| field(row, "state") != "left");
         Ok(rows)
     }
 
     pub(crate) fn own_name(self) -> Result<String> {
-        let rows = self.member_rows()?;
+        let rows = self.node_rows()?;
         Ok(rows.first().map_or("", |own| field(own, "name")).into())
     }
 
@@ -281,11 +287,13 @@ impl Records<'_> {
     /// The name of a member that is known to run a release before 0.4. Unless `is_replicated`,
     /// only this node counts.
     pub(crate) fn member_before_0_4(self, is_replicated: bool) -> Result<Option<String>> {
-        let rows = self.member_rows()?;
+        let rows = self.node_rows()?;
         let count = if is_replicated { usize::MAX } else { 1 };
         let old = rows.iter().take(count).find(|row| {
             let version = field(row, "version");
-            !version.is_empty() && release::of_version(version) < release::V0_4
+            field(row, "state") != "left"
+                && !version.is_empty()
+                && release::of_version(version) < release::V0_4
         });
         Ok(old.map(|row| field(row, "name").into()))
     }
