@@ -53,37 +53,68 @@ def cached(name, fill):
     return directory
 
 
-def packages(*names):
+def update_package_lists(*options):
+    subprocess.run(["apt-get", "update", "-qq", *options], check=True)
+
+
+def apt_options(release):
+    """They select a release of Debian on the host's mirrors. None is the host's release."""
+    if not release:
+        return [f"-oDir::Cache::srcpkgcache={CACHE}/index"]  # otherwise apt parses its lists each time
+
+    def write_sources(directory):
+        update_package_lists()
+        query = ["--format", "$(REPO_URI) $(CODENAME)", "Origin: Debian", "Identifier: Packages"]
+        mirrors = subprocess.check_output(["apt-get", "indextargets", *query], text=True)
+        keys = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]"
+        found = set(re.findall(r"^(\S+) [a-z]+(-security|)$", mirrors, re.M))
+        (directory / "sources.list").write_text("".join(f"deb {keys} {url} {release}{x} main\n" for url, x in found))
+        (directory / "lists/partial").mkdir(parents=True)
+
+    own = cached(f"apt-{release}", write_sources)
+    paths = {"Etc::sourcelist": own / "sources.list", "Etc::sourceparts": "/dev/null", "State::lists": own / "lists"}
+    return [f"-oDir::{name}={path}" for name, path in (paths | {"Cache": own}).items()]
+
+
+def packages(*names, release=None):
     """Debian packages with all their dependencies."""
 
     def download(directory):
         (directory / "partial").mkdir(exist_ok=True)
         options = ["-oDir::State::status=/dev/null", f"-oDir::Cache::archives={directory}", "-oDebug::NoLocking=1"]
-        options += [f"-oDir::Cache::srcpkgcache={CACHE}/index"]  # otherwise apt parses its lists each time
-        command = ["apt-get", "install", "-dqqy", "--no-install-recommends", *options, *names]
         with locked("index"):  # All downloads share the index.
+            sources = apt_options(release)
+            command = ["apt-get", "install", "-dqqy", "--no-install-recommends", *sources, *options, *names]
             if subprocess.run(command).returncode:  # The package lists are missing or outdated.
-                subprocess.run(["apt-get", "update", "-qq"], check=True)
+                update_package_lists(*sources)
                 subprocess.run(command, check=True)
 
-    return sorted(cached("+".join(names), download).glob("*.deb"))
+    return sorted(cached(in_release("+".join(names), release), download).glob("*.deb"))
 
 
-def python():
+def in_release(name, release):
+    return f"{name}-{release}" if release else name
+
+
+def python(release=None):
     """Debian's Python and a shell as one archive. The standard library is precompiled, as the
     maintainer scripts would do, so that no test has to decompress or compile it again."""
 
     def unpack(directory):
         tree = directory / "tree"
-        for package in packages("python3", "dash"):
+        for package in packages("python3", "dash", release=release):
             if not UNUSED.match(package.name):
                 subprocess.run(["dpkg-deb", "-x", package, tree], check=True)
-        options = ["-qx", "/(test|lib2to3|pydoc_data)/", "--invalidation-mode", "unchecked-hash", "-s", tree, "-p", "/"]
-        subprocess.run([DEBIANS_PYTHON, "-m", "compileall", *options, *tree.glob("usr/lib/python3.*")], check=True)
+        libraries = [tree / prefix / "lib/x86_64-linux-gnu" for prefix in (".", "usr")]
+        [loader] = (file for path in libraries for file in path.glob("ld-linux-*"))
+        interpreter = [loader, "--library-path", ":".join(map(str, libraries)), tree / "usr/bin/python3", "-BS"]
+        options = ["-fqx", "/(test|lib2to3|pydoc_data)/", "--invalidation-mode=unchecked-hash", "-s", tree, "-p", "/"]
+        command = [*interpreter, "-m", "compileall", *options, *tree.glob("usr/lib/python3.*")]
+        subprocess.run(command, env={"PYTHONHOME": tree / "usr"}, check=True)
         subprocess.run(["tar", "cf", "../python.tar", "--exclude=gconv", "--exclude=doc", "."], cwd=tree, check=True)
         shutil.rmtree(tree)
 
-    return cached("python", unpack) / "python.tar"
+    return cached(in_release("python", release), unpack) / "python.tar"
 
 
 def minimal_packages(*names):

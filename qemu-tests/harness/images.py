@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from conda import require_micromamba
-from guests import UNUSED, cached, locked, packages, wheels
+from guests import UNUSED, cached, in_release, locked, packages, wheels
 from home import REPOSITORY
 
 FILES = REPOSITORY / "qemu-tests/guests/images"
@@ -87,9 +87,9 @@ def copy_packages(tar: tarfile.TarFile, files: Iterable[Path]) -> None:
         assert unpacker.returncode == 0, package
 
 
-def base() -> Path:
+def base(release: str | None = None) -> Path:
     def fill(tar: tarfile.TarFile) -> None:
-        copy_packages(tar, packages(*BASE))
+        copy_packages(tar, packages(*BASE, release=release))
         for name in MERGED:
             add(tar, name, Path("usr", name))
         for name in ("dev", "home", "opt", "proc", "run", "sys", "usr/local", "usr/local/bin", "var/log"):
@@ -99,17 +99,17 @@ def base() -> Path:
         add(tar, "var/run", Path("/run"))
         add(tar, "etc/nsswitch.conf", b"passwd: files\ngroup: files\nhosts: files dns\n", 0o644)
 
-    return layer(f"base-{fingerprint(BASE, OMITTED, UNUSED, ALSO_UNUSED)}", fill)
+    return layer(in_release(f"base-{fingerprint(BASE, OMITTED, UNUSED, ALSO_UNUSED)}", release), fill)
 
 
-def debian(*names: str) -> Path:
+def debian(*names: str, release: str | None = None) -> Path:
     """A layer with these packages, and with their dependencies that are not in `base`."""
 
     def fill(tar: tarfile.TarFile) -> None:
-        present = {package.name for package in packages(*BASE)}
-        copy_packages(tar, (package for package in packages(*names) if package.name not in present))
+        present = {package.name for package in packages(*BASE, release=release)}
+        copy_packages(tar, (package for package in packages(*names, release=release) if package.name not in present))
 
-    return layer(f"{names[0]}-{fingerprint(names, base().name)}", fill)
+    return layer(f"{names[0]}-{fingerprint(names, base(release).name)}", fill)
 
 
 def program(package: str, name: str) -> list[str]:
@@ -178,12 +178,13 @@ def build(
     users: dict[str, tuple[int, str]] | None = None,
     environment: Sequence[str] = (),
     health: str | None = None,
+    release: str | None = None,
     **more: str,
 ) -> Path:
     """Builds the archive of an image. `volumes` maps each path to its owner in the image. `more`
     adds configuration keys, such as `User`. The file entrypoint.sh, if any, is the entry point."""
     name, volumes = tag.rpartition("/")[2].partition(":")[0], volumes or {}
-    layers = (base(), *layers, own_files(name, users or {}, volumes))
+    layers = (base(release), *layers, own_files(name, users or {}, volumes))
     start = {
         "Cmd": list(command),
         "Env": [f"PATH={PATH}", *environment],
