@@ -78,7 +78,8 @@ def bodies(user):
         client.select()
         # Mail programs ask for previews, which Dovecot would store in its index.
         assert TEXT in repr(client.fetch("1:*", "(PREVIEW)")).encode()
-    return user.bodies()
+    # The filter sometimes takes random bytes for spam.
+    return user.bodies() + user.bodies("Junk")
 
 
 def flush_queue(home):
@@ -134,7 +135,7 @@ def clear_text_in_volumes(home):
 
 def check_mailbox_encryption(home, count, ben):
     assert clear_text_in_volumes(home) == []
-    script = "for file in /srv/mail/homes/ana+*/Maildir/[cn][ue][rw]/*; do head -c 7 $file; echo; done"
+    script = "for file in /srv/mail/homes/ana+*/Maildir/{,.Junk/}{cur,new}/*; do head -c 7 $file; echo; done"
     assert run_in(home, "imap", "bash", "-O", "nullglob", "-c", script).split() == ["CRYPTED"] * count
     assert run_in(home, "imap", "stat", "-fc", "%T", "/tmp") == "tmpfs\n"
     # Another user's key does not decrypt the file.

@@ -132,6 +132,11 @@ def test_only_the_owners_of_an_address_receive_and_send(cluster, ana):
     for sender in (ben.address, ""):
         with pytest.raises(smtplib.SMTPDataError, match="From header"):
             ben.send(b"refused", sender=sender, author=ana.address)
+    for author in (f'((a)) "<{ben.address}>" <{ana.address}>', f'(") <{ana.address}> (") <{ben.address}>'):
+        with pytest.raises(smtplib.SMTPDataError, match="From header"):
+            ben.send(b"refused", author=author)
+    for author in (f"{ben.address} (Ben)", rf'"Ben \"B\" :-)" (treasurer) <{ben.address}>'):
+        ben.send(b"with a comment", author=author)
     with ana.smtp() as client:
         client.ehlo()
         assert not client.has_extn("auth")
@@ -282,6 +287,15 @@ def test_mail_waits_while_its_key_is_unreadable(cluster):
 
 
 @pytest.mark.long
+def test_hung_filter_is_replaced(cluster, ana):
+    script = 'cd /proc; kill -STOP "$(grep -la "^rspamd: rspamd_proxy" [0-9]*/cmdline | cut -d/ -f1)"'
+    run_in(cluster[0], "filter", "bash", "-c", script)
+    wait_until(lambda: "force kill worker" in cluster[0].trousseau("logs", "mail").stdout, 180, "its end")
+    ana.receive(b"after the hang")
+    wait_for(ana, b"after the hang")
+
+
+@pytest.mark.long
 def test_page_works_in_a_french_browser(cluster):
     zoe, url = newcomer(cluster, "zoe"), cluster.url("mail")
     assert cluster.request(url, headers={"Remote-User": "zoe"}).status == 401
@@ -354,17 +368,21 @@ def test_earlier_example_moves_with_its_mail(tmp_path):
     password, port, relay = "100%u of $HOME: a 'long' one", free_port(), Relay().options(free_port())
     with LoginCluster.start(tmp_path) as cluster:
         options = [*relay, f"--env=DOMAIN={DOMAIN}", f"--listen=127.0.0.1:{port}:25"]
-        app_install(cluster[0], "mail", Path(__file__).with_name("mail-example.yaml"), *images(), *options)
+        example = Path(__file__).with_name("mail-example.yaml")
+        app_install(cluster[0], "mail", example, *images("15.1.0", "bookworm"), *options)
         run_in(cluster[0], "mail", "mail-user", "add", "ana", text=f"{password}\n")
         Client(cluster, {25: port}).receive(b"before", to=f"ana@{DOMAIN}")
         wait_until(lambda: not run_in(cluster[0], "mail", "postqueue", "-j"), 60, "delivery")
+        run_in(cluster[0], "mail", "sh", "-c", "postconf defer_transports=lmtp && postfix reload")
+        Client(cluster, {25: port}).receive(b"queued", to=f"ana@{DOMAIN}")
+        wait_until(lambda: '"deferred"' in run_in(cluster[0], "mail", "postqueue", "-j"), 60, "a deferral")
 
         install_on_loopback(cluster, "--name=mail", *relay)
+        run_in(cluster[0], "smtp", "postqueue", "-f")
         ana = newcomer(cluster, "ana")
         ana.write("after")
         assert admin(cluster, "list") == "ana imported\n" and "previous mail password" in ana.page()
         with pytest.raises(PageRefused, match="does not open"):
             ana.set_recovery_code(secret=PASSWORD)
         ana.set_recovery_code(secret=password)
-        wait_for(ana, b"after")
-        assert ana.read() == {"before", "after"}
+        wait_until(lambda: ana.read() == {"before", "queued", "after"}, 60, ana.read)

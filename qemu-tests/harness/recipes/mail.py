@@ -26,10 +26,12 @@ OUTSIDER = "guest@elsewhere.test"
 TIMEOUT_S = 20
 
 
-def images():
+def images(version="18.1.3", release="trixie"):
+    """`release` is the Debian release of upstream's image of this version."""
+
     def compiled_python(tar):
         """Debian's maintainer scripts write these files in upstream's image."""
-        with tarfile.open(python()) as source:
+        with tarfile.open(python(release)) as source:
             for entry in source:
                 if entry.name.endswith(".pyc"):
                     tar.addfile(entry, source.extractfile(entry))
@@ -38,18 +40,20 @@ def images():
         """Rspamd's first start would compile the whole list for many seconds."""
         add(tar, "usr/share/rspamd/effective_tld_names.dat", b"com\norg\ntest\n", 0o644)
 
-    dovecot = [f"dovecot-{part}" for part in ("imapd", "lmtpd", "ldap", "sieve")]
+    dovecot = [f"dovecot-{part}" for part in ("imapd", "lmtpd", "ldap", "sieve", "auth-lua")]
     postfix = ("postfix", "postfix-ldap", "libsasl2-modules", "diffutils")
-    programs = debian(*dovecot, *postfix, "dumb-init", "rspamd", "python3")
+    programs = debian(*dovecot, *postfix, "dumb-init", "rspamd", "python3", release=release)
     accounts = ("postfix", "postdrop", "dovecot", "dovenull", "_rspamd")
+    first_id = 100 + int(version.partition(".")[0])  # Debian assigns them during the installation.
     image = build(
-        "ghcr.io/docker-mailserver/docker-mailserver:15.1.0",
+        f"ghcr.io/docker-mailserver/docker-mailserver:{version}",
         programs,
-        layer("compiled-python", compiled_python),
+        layer(f"compiled-python-{release}", compiled_python),
         layer("few-suffixes", few_suffixes),
         command=["supervisord", "-c", "/etc/supervisor/supervisord.conf"],
         ports=[f"{port}/tcp" for port in (25, 110, 143, 465, 587, 993, 995, 4190)],
-        users={name: (number, "/nonexistent") for number, name in enumerate(accounts, 101)},
+        users={name: (number, "/nonexistent") for number, name in enumerate(accounts, first_id)},
+        release=release,
         Entrypoint=["/usr/bin/dumb-init", "--"],
     )
     return [image]

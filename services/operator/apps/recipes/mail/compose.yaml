@@ -1,6 +1,6 @@
 # The image supplies Postfix, Dovecot, Rspamd and Python. Its own scripts and settings are not used.
 x-container: &container
-  image: ghcr.io/docker-mailserver/docker-mailserver:15.1.0
+  image: ghcr.io/docker-mailserver/docker-mailserver:18.1.3
   init: true
   restart: always
   read_only: true
@@ -73,9 +73,9 @@ services:
     configs:
       - {source: start-imap.sh, target: /recipe/start-imap.sh}
       - {source: dovecot.conf, target: /recipe/dovecot.conf}
-      - {source: ldap.conf, target: /recipe/ldap.conf}
       - {source: junk.sieve, target: /recipe/junk.sieve}
-      - {source: checkpassword.py, target: /recipe/checkpassword.py}
+      - {source: lookup.lua, target: /recipe/lookup.lua}
+      - {source: lookup.py, target: /recipe/lookup.py}
       - {source: mailboxes.py, target: /recipe/mailboxes.py}
       - {source: admin.py, target: /recipe/admin.py}
 
@@ -129,11 +129,11 @@ volumes:
 
 configs:
   admin.py: {file: ./admin.py}
-  checkpassword.py: {file: ./checkpassword.py}
   dns.sh: {file: ./dns.sh}
   dovecot.conf: {file: ./dovecot.conf}
   junk.sieve: {file: ./junk.sieve}
-  ldap.conf: {file: ./ldap.conf}
+  lookup.lua: {file: ./lookup.lua}
+  lookup.py: {file: ./lookup.py}
   mailboxes.py: {file: ./mailboxes.py}
   main.cf: {file: ./main.cf}
   master.cf: {file: ./master.cf}

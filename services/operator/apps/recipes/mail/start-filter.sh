@@ -9,8 +9,8 @@ if [ ! -e dkim.pem ]; then
     mv dkim.new dkim.pem
     sync .
 fi
-# These parts of the cache have no checksum, and a crash can leave them incomplete.
-rm -f cache/*.{unser,tmp,new}
+# A crash can leave these parts of the cache incomplete, and Rspamd does not repair them.
+rm -f cache/*.{unser,zst,new,tmp,tmp.*}
 mkdir -p cache
 exec rspamd --no-fork --config /recipe/rspamd.conf \
     --var=LOCAL_CONFDIR=/nonexistent --var=DBDIR=/tmp --var=RUNDIR=/tmp

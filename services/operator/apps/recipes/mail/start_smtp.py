@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -101,9 +100,11 @@ def main() -> None:
     subprocess.run([*request.split(), f"/CN={host[:64]}"], cwd=SETTINGS, stderr=subprocess.DEVNULL, check=True)
 
     (QUEUE / "pid").mkdir(exist_ok=True)
-    for directory in (Path("/run/postfix"), *(QUEUE / name for name in QUEUES.split())):
+    directories = [Path("/run/postfix"), *(QUEUE / name for name in QUEUES.split())]
+    for directory in directories:
         directory.mkdir(0o700, exist_ok=True)
-        shutil.chown(directory, "postfix")
+    # The user's ID can change with the image.
+    subprocess.run(["chown", "-R", "postfix", *directories], check=True)
     # Queue files are named after their inodes, which a restore can change.
     subprocess.run(["postsuper"], check=True)
     os.execv("/usr/lib/postfix/sbin/master", ["master", "-s"])
