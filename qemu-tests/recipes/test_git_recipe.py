@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from home import wait_until
 from ports import free_port
 from recipes import install
 from recipes.git import Client, basic, submit
@@ -123,15 +124,27 @@ def test_a_new_repository_and_a_comment_survive_a_power_cut(cluster):
 
 
 @pytest.mark.long
-def test_a_start_repairs_the_empty_hooks_of_a_fork(cluster, ana):
-    ana.api("user/repos", {"name": "shared", "private": False, "auto_init": True})
-    carl = member(cluster, "carl")
-    carl.api("repos/ana/shared/forks", {"name": "copy"})
-    hook = "repositories/carl/copy.git/hooks/pre-receive.d/gitea"
-    # Whether a power cut empties it depends on timing.
-    execute(cluster, "sh", "-c", f": >{hook} && sync -f .")
+def test_a_renamed_branch_survives_a_power_cut(cluster):
+    dan = member(cluster, "dan")
+    for name in ("default", "draft"):
+        dan.push(name, within=120)
+    wait_until(lambda: len(dan.api("repos/dan/words/branches")) == 2, 60, "Gitea knows both branches")
+    dan.api("repos/dan/words/branches/draft", {"name": "final"}, "PATCH")
     cut_power(cluster)
-    assert carl.api("repos/carl/copy")["fork"]
+    assert "refs/heads/final" in dan.git("ls-remote", f"{dan.url}/dan/words", within=120)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "damage"), [("empty", ": >"), ("missing", "rm ")])
+def test_a_start_repairs_the_hooks_of_a_fork(cluster, ana, name, damage):
+    ana.api("user/repos", {"name": name, "private": False, "auto_init": True})
+    carl = member(cluster, name)
+    carl.api(f"repos/ana/{name}/forks", {"name": "copy"})
+    hook = f"repositories/{name}/copy.git/hooks/pre-receive.d/gitea"
+    # What a power cut leaves of it depends on timing.
+    execute(cluster, "sh", "-c", f"{damage}{hook} && sync -f .")
+    cut_power(cluster)
+    assert carl.api(f"repos/{name}/copy")["fork"]
     assert "pre-receive" in execute(cluster, "cat", hook)
 
 

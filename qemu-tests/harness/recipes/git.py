@@ -19,7 +19,8 @@ WRITES_PER_PUSH = 10
 
 
 def images():
-    """The official image is based on Alpine, so the recipe's scripts get BusyBox's commands."""
+    """The official image is based on Alpine, so the recipe's scripts get BusyBox's commands.
+    conda-forge has no newer Gitea."""
     commands = ("awk", "find", "grep", "ln", "mkdir", "rm", "sha256sum", "sync")
     files = dict.fromkeys(commands, Path("/bin/busybox"))
     files["gitea"] = b'#!/bin/bash\nexec -a "$0" /app/gitea/gitea -c /etc/gitea/app.ini "$@"\n'
@@ -30,7 +31,7 @@ def images():
 
     data = "/var/lib/gitea"
     archive = build(
-        "docker.gitea.com/gitea:1.25.5-rootless",
+        "docker.gitea.com/gitea:29.0.0-rootless",
         copied("gitea", {"app/gitea/gitea": conda("gitea=1.25.5") / "bin/gitea"}),
         debian("git", "curl", "gettext-base", "busybox-static"),
         layer(f"gitea-commands-{fingerprint(files)}", fill),
@@ -86,8 +87,8 @@ class Client(RecipeClient):
         headers = self.authorization | {"Content-Type": "application/json"}
         body = body and json.dumps(body)
         response = self.cluster.request(f"{self.url}/api/v1/{path}", body, headers, method, self.node)
-        assert response.status in (200, 201, 202), (response.status, response.body)
-        return json.loads(response.body)
+        assert response.status in (200, 201, 202, 204), (response.status, response.body)
+        return json.loads(response.body or "null")
 
     def git(self, *arguments, within=20):
         site = urlsplit(self.url)

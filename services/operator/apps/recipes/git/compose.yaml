@@ -1,7 +1,7 @@
 # Gitea with SQLite, and large files in a bucket. See docs/recipes/git.md.
 services:
   gitea:
-    image: docker.gitea.com/gitea:1.25.5-rootless
+    image: docker.gitea.com/gitea:29.0.0-rootless
     entrypoint: [bash, /recipe/start.sh]
     init: true
     user: "1000:1000"

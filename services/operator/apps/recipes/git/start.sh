@@ -18,20 +18,24 @@ write_settings() {
 remove_remains_of_a_crash() {
     mkdir -p repositories ssh
     find repositories -regex 'repositories/[^/]*/[^/]*/objects/..' -prune -o \
-        -type f -name '*.lock' -exec rm {} +
+        -type f \( -name '*.lock' -o -name packed-refs.new \) -exec rm {} +
     rm -rf repositories/*/*/objects/tmp_objdir-*
     find ssh -type f -size 0 -exec rm {} +
 }
 
-# Gitea writes the hooks of a fork after git.sh has synced it. Empty ones protect no branch.
+# Gitea can write hooks after git.sh has synced. Empty or missing ones protect no branch.
 repair_hooks() {
-    local hook
-    for hook in repositories/*/*/hooks/{{pre-receive,update,post-receive}{,.d/gitea},proc-receive}; do
-        if [[ -f $hook && ! -s $hook ]]; then
-            gitea admin regenerate hooks || echo "Cannot repair $hook; the next start tries again." >&2
-            sync -f .
-            return
-        fi
+    local repository hook
+    for repository in repositories/*/*.git; do
+        for hook in "$repository"/hooks/{{pre-receive,update,post-receive}{,.d/gitea},proc-receive}; do
+            if [[ -d $repository && ! -s $hook ]]; then
+                # After an update, the database is still that of the previous version.
+                { gitea migrate && gitea admin regenerate hooks; } ||
+                    echo "Cannot repair $hook; the next start tries again." >&2
+                sync -f .
+                return
+            fi
+        done
     done
 }
 
