@@ -238,10 +238,10 @@ impl Executor {
     fn rate(&self, shard: u16, plan: &Plan, members: &Members, state: &mut ShardState) -> Fitness {
         let node_space = &self.service.node_space;
         let bytes = plan.shard_bytes.get(&shard).copied().unwrap_or(0);
+        let down = node_space.down_since().keys().copied().collect();
         let mut fitness = state
             .attempts
-            .rate(shard, bytes, members, &node_space.reports());
-        fitness.unresponsive.extend(node_space.down_since().keys());
+            .rate(shard, bytes, members, &node_space.reports(), &down);
         if !self.service.proposer.all_support(release::V0_4) {
             // No replica can be discarded yet, so its removal would free no space.
             for room in fitness.rooms.values_mut() {

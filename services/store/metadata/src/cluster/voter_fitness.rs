@@ -69,9 +69,15 @@ impl Attempts {
         bytes: u64,
         members: &Members,
         reports: &BTreeMap<u64, SpaceReport>,
+        down: &BTreeSet<u64>,
     ) -> Fitness {
         for learner in members.learners.difference(&members.reachable) {
             self.record_failure(*learner);
+        }
+        // When a home's power returns, its first node must not replace a voter that still starts.
+        let mut voters = members.voters.iter().flatten();
+        if voters.any(|voter| !members.reachable.contains(voter)) {
+            down.iter().for_each(|node| self.record_failure(*node));
         }
         self.failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
         self.overflows
@@ -84,7 +90,7 @@ impl Attempts {
             }
             rooms.insert(*node, self.room(shard, bytes, members, *node, report));
         }
-        let unresponsive = self.failures.keys().copied().collect();
+        let unresponsive = self.failures.keys().chain(down).copied().collect();
         Fitness {
             rooms,
             unresponsive,
@@ -124,6 +130,27 @@ impl Attempts {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn node_that_was_down_with_a_voter_waits_for_its_return() {
+        let mut attempts = Attempts::default();
+        let mut is_candidate = |down: &[u64]| {
+            let (voters, down) = (BTreeSet::from([1, 2, 3]), down.iter().copied().collect());
+            let members = Members {
+                reachable: &voters - &down,
+                voters: vec![voters],
+                ..Members::default()
+            };
+            let fitness = attempts.rate(1, 0, &members, &BTreeMap::new(), &down);
+            !fitness.unresponsive.contains(&4)
+        };
+        assert!(!is_candidate(&[4]));
+        assert!(is_candidate(&[3]), "it returned before the voter failed");
+        assert!(!is_candidate(&[3, 4]));
+        assert!(!is_candidate(&[3]));
+        tokio::time::advance(FAILURE_MEMORY).await;
+        assert!(is_candidate(&[3]));
+    }
+
     #[test]
     fn transfer_that_did_not_fit_is_not_repeated() {
         let mut attempts = Attempts::default();
@@ -136,9 +163,9 @@ mod tests {
                 spare_bytes: spare_mib << 20,
                 ..SpaceReport::default()
             };
-            attempts
-                .rate(1, 100 << 20, &members, &[(2, report)].into())
-                .room(2)
+            let reports = [(2, report)].into();
+            let fitness = attempts.rate(1, 100 << 20, &members, &reports, &[].into());
+            fitness.room(2)
         };
         assert_eq!(room(149, None), Room::Insufficient);
         assert_eq!(room(150, None), Room::Enough);
