@@ -1,11 +1,11 @@
 //! `app list` and `app show`: the installed applications of this node.
 
-use crate::installer::replicated::Placement;
+use crate::installer::replicated::{Placement, own_name};
 use crate::{Error, Result};
 use console::report::{Report, format_bytes, insert};
 use containers::State;
 use node_client::output::Output;
-use node_client::running_node::{ServiceList, field, query};
+use node_client::running_node::{ServiceList, field};
 use protocol::inspect::{ELSEWHERE, NOT_PLACED};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -94,8 +94,7 @@ pub(crate) fn show(data: &Path, name: &str) -> Result<Output> {
 
 /// Describes all applications, or `only` one.
 fn rows(data: &Path, only: Option<&str>) -> Result<Vec<Value>> {
-    let (services, members) = (ServiceList::measure(data)?, query(data, &["members"])?);
-    let node = members.get(0).map_or("", |own| field(own, "name"));
+    let (services, node) = (ServiceList::measure(data)?, own_name(data)?);
     let mut servers = Catalog(data).all()?;
     servers.retain(|server| server.state != servers::State::Stopped);
     servers.retain(|server| only.is_none_or(|name| name == server.name));
@@ -105,7 +104,7 @@ fn rows(data: &Path, only: Option<&str>) -> Result<Vec<Value>> {
         let placed = placement
             .as_ref()
             .and_then(|all| all.of(&server.name)?.node.as_deref());
-        let node = server.volume.map_or(Some(node), |_| placed);
+        let node = server.volume.map_or(Some(node.as_str()), |_| placed);
         let service = services.get(&server.name).unwrap_or(&Value::Null);
         let sites = crate::installer::site::urls(data, server);
         let listeners = server.listen.iter().map(|one| one.range.to_string());

@@ -21,6 +21,7 @@ mod unstarted;
 
 pub(super) use data_transfer::{Import, confirm_import};
 pub(crate) use placement::Placement;
+pub(crate) use records::own_name;
 
 use super::{APPLICATION_TIMEOUT, Installer, plan};
 use crate::confinement::VOLUME_DEVICES;

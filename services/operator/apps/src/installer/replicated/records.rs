@@ -23,6 +23,7 @@ use runtime::random;
 use serde::{Deserialize, Serialize};
 use servers::{REPLICATED_USERS, Server};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 /// The limit for a definition after decompression.
@@ -31,6 +32,12 @@ pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 /// Precedes the JSON of a definition that release 0.3 would misread. A node of that release which
 /// was offline, or joins later, then reports that it needs a newer release.
 const NEWER_THAN_0_3: &[u8] = b"0.4\n";
+
+/// The name of this node, even if it has left.
+pub(crate) fn own_name(data: &Path) -> Result<String> {
+    let rows = query(data, &["members"])?;
+    Ok(rows.get(0).map_or("", |own| field(own, "name")).into())
+}
 
 /// The definition of an application.
 #[derive(Serialize, Deserialize)]
@@ -273,8 +280,7 @@ impl Records<'_> {
     }
 
     pub(crate) fn own_name(self) -> Result<String> {
-        let rows = self.node_rows()?;
-        Ok(rows.first().map_or("", |own| field(own, "name")).into())
+        own_name(self.context.data)
     }
 
     /// The names of the current members.
