@@ -68,6 +68,7 @@ def apt_options(release):
         mirrors = subprocess.check_output(["apt-get", "indextargets", *query], text=True)
         keys = "[signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]"
         found = set(re.findall(r"^(\S+) [a-z]+(-security|)$", mirrors, re.M))
+        assert found, "apt knows no mirror of Debian"
         (directory / "sources.list").write_text("".join(f"deb {keys} {url} {release}{x} main\n" for url, x in found))
         (directory / "lists/partial").mkdir(parents=True)
 

@@ -267,11 +267,15 @@ def test_reset_is_reversible_and_a_namesake_gets_nothing(cluster):
     run_in(cluster[0], "imap", *undo.split())
     assert kim.read() == {"private"}
 
-    cluster[0].run_json("user", "delete", "kim")
-    assert member(cluster, "kim").read() == set()
-    with pytest.raises(smtplib.SMTPRecipientsRefused, match="550"):
-        kim.write("refused")
-    admin(cluster, "delete", "kim", "--yes")
+    with kim.imap() as session:
+        cluster[0].run_json("user", "delete", "kim")
+        assert member(cluster, "kim").read() == set()
+        with pytest.raises(smtplib.SMTPRecipientsRefused, match="550"):
+            kim.write("refused")
+        admin(cluster, "delete", "kim", "--yes")
+        assert session.readline().startswith(b"* BYE")
+        session.state = "LOGOUT"
+        session.shutdown()
     assert re.findall("kim(.)", run_in(cluster[0], "imap", "ls", "/srv/keys", "/srv/mail/homes")) == ["-", "-"]
 
 

@@ -30,8 +30,8 @@ repair_hooks() {
         for hook in "$repository"/hooks/{{pre-receive,update,post-receive}{,.d/gitea},proc-receive}; do
             if [[ -d $repository && ! -s $hook ]]; then
                 # After an update, the database is still that of the previous version.
-                { gitea migrate && gitea admin regenerate hooks; } ||
-                    echo "Cannot repair $hook; the next start tries again." >&2
+                { gitea migrate && gitea admin regenerate hooks && [[ -s $hook ]]; } ||
+                    echo "Cannot repair $hook. If Gitea does not list that repository, move it away." >&2
                 sync -f .
                 return
             fi

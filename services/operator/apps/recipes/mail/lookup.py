@@ -1,7 +1,7 @@
 """Gives lookup.lua the directory and the keys of a mailbox.
 
-The input is `login NAME PROTOCOL PASSWORD`, `find NAME` or `create NAME`, separated by NUL. LDAP has
-accepted the password of a login. Each field of the output is `NAME=VALUE` and a NUL.
+The input is `login NAME PROTOCOL PASSWORD`, `find NAME` or `create NAME`, separated by NUL. LDAP
+has accepted the password of a login. Each field of the output is `NAME=VALUE` and a NUL.
 """
 
 import os
