@@ -222,12 +222,10 @@ fn escape_into(out: &mut String, text: &str) {
             Some('<') => out.push_str("&lt;"),
             Some('>') => out.push_str("&gt;"),
             Some('"') => out.push_str("&quot;"),
+            Some(other) if is_forbidden(other) => out.push(char::REPLACEMENT_CHARACTER),
             // Written as a reference, because a parser would convert or drop it otherwise.
-            Some(other @ ('\t' | '\n' | '\r' | '\u{7F}'..='\u{9F}')) => {
+            Some(other) if other.is_control() => {
                 let _ = write!(out, "&#x{:x};", u32::from(other));
-            }
-            Some(other) if other.is_control() || matches!(other, '\u{FFFE}' | '\u{FFFF}') => {
-                out.push(char::REPLACEMENT_CHARACTER);
             }
             Some(other) => out.push(other),
             None => {}
@@ -235,6 +233,11 @@ fn escape_into(out: &mut String, text: &str) {
         rest = characters.as_str();
     }
     out.push_str(rest);
+}
+
+/// Whether XML 1.0 cannot represent a character, even as a reference.
+fn is_forbidden(character: char) -> bool {
+    !matches!(character, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..)
 }
 
 /// Whether a byte may need escaping: markup, control characters, and the first bytes of U+0080 to

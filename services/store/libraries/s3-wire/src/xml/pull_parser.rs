@@ -1,7 +1,7 @@
 //! A bounded pull parser for XML documents with a known structure: no document types, and no
 //! entities except the five predefined ones.
 
-use super::Element;
+use super::{Element, is_forbidden};
 use crate::error::{ErrorCode, S3Error};
 use quick_xml::Reader;
 use quick_xml::events::Event;
@@ -110,8 +110,17 @@ impl<'a> PullParser<'a> {
     }
 
     /// The text of the current element, which must have no children. Returns after the element's
-    /// end.
+    /// end. Characters that XML forbids are refused, because writing the text would change them.
     pub(crate) fn text(&mut self) -> Result<String, S3Error> {
+        let text = self.lenient_text()?;
+        match text.contains(is_forbidden) {
+            true => Err(malformed()),
+            false => Ok(text),
+        }
+    }
+
+    /// As [`Self::text`], for the key of an existing object, which can have any character.
+    pub(super) fn lenient_text(&mut self) -> Result<String, S3Error> {
         let mut all = String::new();
         loop {
             match self.token()? {

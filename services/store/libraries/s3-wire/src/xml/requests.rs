@@ -131,7 +131,7 @@ impl DeleteRequest {
 fn delete_object(parser: &mut PullParser<'_>) -> Result<DeleteObject, S3Error> {
     let (mut key, mut object) = (None, DeleteObject::default());
     parser.children(|parser, name| {
-        let text = parser.text()?;
+        let text = parser.lenient_text()?;
         match name {
             "Key" => once(&mut key, text),
             "VersionId" => once(&mut object.version_id, text),

@@ -141,6 +141,17 @@ fn the_first_matching_rule_redirects() {
 }
 
 #[test]
+fn text_is_either_refused_or_stored_unchanged() {
+    let document = |text: &str| pages("").replace("404", text);
+    for text in ["\u{4}", "&#4;", "<![CDATA[\u{1F}]]>", "\u{FFFF}"] {
+        let refused = parse(&document(text)).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::MalformedXML, "{text:?}");
+    }
+    let website = parse(&document("&#9;&#xd;\u{7F}\u{85}\u{FFFD}\u{10000}")).unwrap();
+    assert_eq!(parse(&website.to_xml()), Ok(website));
+}
+
+#[test]
 fn replacement_key_may_contain_url_syntax() {
     for (redirect, expected) in [
         (
