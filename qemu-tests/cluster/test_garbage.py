@@ -86,23 +86,29 @@ def test_deleted_blocks_are_freed_on_all_disks_during_writes(pause):
         wait_until_swept(cluster, lambda: not any(blocks(home) for home in cluster), "nothing is left on any disk")
 
 
+def leave_garbage_on_an_offline_node(cluster):
+    """Returns the blocks that only the last of three nodes still has."""
+    cluster[0].put("stays", bytes_of(MIB, 1))
+    before = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT)
+    cluster[0].put("doomed", bytes_of(9 * MIB, 2))
+    garbage = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT) - before
+    cluster[2].kill_tree()
+    survivors = [cluster[0], cluster[1]]
+    cluster[1].s3.delete_object(Bucket="home", Key="doomed")
+    wait_until(
+        lambda: not any(home.trousseau("sweep").returncode for home in survivors),
+        MEMBERSHIP_TIMEOUT,
+        "the survivors lead all shards",
+    )
+    wait_until_swept(
+        survivors, lambda: not any(blocks(home) & garbage for home in survivors), "the survivors free it"
+    )
+    return garbage
+
+
 def test_returning_disk_drops_deleted_blocks():
     with Cluster.of(3) as cluster:
-        cluster[0].put("stays", bytes_of(MIB, 1))
-        before = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT)
-        cluster[0].put("doomed", bytes_of(9 * MIB, 2))
-        garbage = cluster.wait_until_replicas_match(REPLICATION_TIMEOUT) - before
-        cluster[2].kill_tree()
-        survivors = [cluster[0], cluster[1]]
-        cluster[1].s3.delete_object(Bucket="home", Key="doomed")
-        wait_until(
-            lambda: not any(home.trousseau("sweep").returncode for home in survivors),
-            MEMBERSHIP_TIMEOUT,
-            "the survivors lead all shards",
-        )
-        wait_until_swept(
-            survivors, lambda: not any(blocks(home) & garbage for home in survivors), "the survivors free it"
-        )
+        garbage, survivors = leave_garbage_on_an_offline_node(cluster), [cluster[0], cluster[1]]
         restarted = cluster.restart(2)
         assert blocks(restarted) >= garbage
 
@@ -121,3 +127,17 @@ def test_returning_disk_drops_deleted_blocks():
             lambda: cluster[0].cluster_status()["done"], CATCH_UP_TIMEOUT, "all three nodes are in sync"
         )
         assert all(home.get("stays") == bytes_of(MIB, 1) for home in cluster)
+
+
+@pytest.mark.long
+def test_garbage_raises_no_lasting_alarm_after_a_time_without_a_quorum():
+    with Cluster.of(3) as cluster:
+        garbage = leave_garbage_on_an_offline_node(cluster)
+        with cluster[0].paused("metadata"), cluster[1].paused("metadata"):
+            restarted = cluster.restart(2)
+            wait_until(lambda: "did not report which blocks" in restarted.log(), 110, "its inquiry times out")
+        wait_until(
+            lambda: not blocks(restarted) & garbage and cluster[0].cluster_status()["done"],
+            2 * CATCH_UP_TIMEOUT,
+            cluster[0].cluster_status,
+        )

@@ -23,6 +23,11 @@ pub const WRITERS_MAX: usize = 256;
 pub const LIST_MAX: usize = 1_024;
 /// The longest wait of [`BlockCall::NextInquiry`], in milliseconds.
 pub const INQUIRY_TIMEOUT_MS: u64 = 10_000;
+/// How long a repair waits for [`BlockCall::AnswerInquiry`]. Metadata may have to wait for a leader.
+pub const INQUIRY_RESPONSE_MS: u64 = 60_000;
+/// How long the store then makes no inquiries, unless the response arrives. Without this pause, each
+/// batch of a long repair would wait.
+pub const INQUIRY_PAUSE_MS: u64 = 5 * 60_000;
 
 /// The message for a node whose store reports an earlier [`Epoch`] than before, with the remedy.
 /// Nodes of the first release compare the whole text, so it never changes. Later releases show only

@@ -10,18 +10,16 @@
 //! could be lost.
 
 use crate::pins::SessionId;
-use protocol::block::{BlockId, BlockRef, INQUIRY_TIMEOUT_MS, Inquiry, LIST_MAX};
+use protocol::block::{BlockId, BlockRef, Inquiry, LIST_MAX};
+use protocol::block::{INQUIRY_PAUSE_MS, INQUIRY_RESPONSE_MS, INQUIRY_TIMEOUT_MS};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-/// How long a repair waits for the response. Metadata itself may have to wait for a leader.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Backoff after an unanswered inquiry. Without it, each batch of a long repair would wait for the
-/// timeout.
-const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(INQUIRY_RESPONSE_MS);
+const PAUSE: Duration = Duration::from_millis(INQUIRY_PAUSE_MS);
 
 /// Inquiries that metadata has not fetched yet, and those that it has not answered. Bounded,
 /// because each background task makes one inquiry at a time.
@@ -56,7 +54,7 @@ impl Inquiries {
         local_only: Vec<BlockRef>,
     ) -> Option<BTreeSet<BlockId>> {
         debug_assert!(shared.len() + local_only.len() <= LIST_MAX, "one message");
-        let is_recent = |since: Instant| since.elapsed() < RETRY_DELAY;
+        let is_recent = |since: Instant| since.elapsed() < PAUSE;
         let is_empty = shared.is_empty() && local_only.is_empty();
         if is_empty || self.unanswered_since.get().is_some_and(is_recent) {
             return None;
@@ -73,10 +71,7 @@ impl Inquiries {
         });
         self.queue_signal.notify_one();
         match timeout(RESPONSE_TIMEOUT, answer).await {
-            Ok(Ok(unreferenced)) => {
-                self.unanswered_since.set(None);
-                Some(unreferenced.into_iter().collect())
-            }
+            Ok(Ok(unreferenced)) => Some(unreferenced.into_iter().collect()),
             _ => {
                 runtime::warn!(
                     "the metadata service did not report which blocks are referenced; repairing all missing copies"
@@ -117,6 +112,8 @@ impl Inquiries {
 
     /// See [`protocol::block::BlockCall::AnswerInquiry`].
     pub(crate) fn answer_inquiry(&self, number: u64, unreferenced: Vec<BlockId>) {
+        // Even a late response shows that the shards can be asked again.
+        self.unanswered_since.set(None);
         if let Some(reply) = self.replies.borrow_mut().remove(&number) {
             // The repair may have timed out.
             let _ = reply.send(unreferenced);
@@ -181,6 +178,23 @@ mod tests {
             "only the first one waited"
         );
         assert!(inquiries.replies.borrow().is_empty() && inquiries.queue.borrow().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn late_response_ends_the_pause() {
+        let (inquiries, metadata) = (Inquiries::default(), Pins::default().begin_session());
+        let request = || inquiries.ask(vec![block(1)], Vec::new());
+        let (unanswered, late) = tokio::join!(request(), inquiries.next(metadata));
+        assert_eq!(unanswered, None);
+        inquiries.answer_inquiry(late.unwrap().number, Vec::new());
+        let response = async {
+            let inquiry = inquiries.next(metadata).await.unwrap();
+            inquiries.answer_inquiry(inquiry.number, vec![block(1).id]);
+        };
+        assert_eq!(
+            tokio::join!(request(), response).0,
+            Some([block(1).id].into())
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,18 +10,20 @@ use super::shared::without_location;
 use super::{STEP_BLOCKS_MAX, Sweep};
 use futures_util::future::try_join_all;
 use protocol::block::{BlockAnswer, BlockCall, BlockId, BlockRef, Inquiry};
+use protocol::block::{INQUIRY_PAUSE_MS, INQUIRY_RESPONSE_MS};
 use protocol::metadata::MetadataError;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The time before the next attempt, if this node is standalone or a call has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The maximum number of attempts to ask the shards. Each attempt ends when all have answered, or
-/// when the search for a leader ends. By the last attempt, the block-store has stopped waiting for
-/// a response.
-const ATTEMPTS_MAX: u32 = 6;
+/// The delay doubles up to this, because each attempt sends the list to the shards that work.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+/// How long an inquiry is tried. Until the block-store asks again, only a late response tells it
+/// that the shards are back; meanwhile it takes all garbage for missing copies.
+const RETRY_TIME: Duration = Duration::from_millis(INQUIRY_RESPONSE_MS + INQUIRY_PAUSE_MS);
 /// How long leftover blocks are accumulated before their count is logged.
 const LOG_DELAY: Duration = Duration::from_secs(10);
 
@@ -45,17 +47,17 @@ impl Sweep {
     }
 
     async fn answer(self: Rc<Self>, inquiry: Inquiry) {
-        let mut attempts = 1;
+        let (begin, mut delay) = (Instant::now(), RETRY_DELAY);
         let garbage = loop {
             match self.find_garbage(&inquiry).await {
                 Ok(garbage) => break garbage,
-                Err(error) if attempts == ATTEMPTS_MAX => {
+                Err(error) if begin.elapsed() >= RETRY_TIME => {
                     runtime::warn!("cannot check block references: {error}");
                     return;
                 }
-                Err(_) => sleep(RETRY_DELAY).await,
+                Err(_) => sleep(delay).await,
             }
-            attempts += 1;
+            delay = RETRY_DELAY_MAX.min(2 * delay);
         };
         let mut leftover_count = inquiry.local_only;
         leftover_count.retain(|block| garbage.contains(&block.id));
