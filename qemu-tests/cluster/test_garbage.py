@@ -2,6 +2,7 @@
 bytes, and even on a disk that was offline. No referenced block is lost."""
 
 import time
+from contextlib import ExitStack
 
 import pytest
 
@@ -133,9 +134,18 @@ def test_returning_disk_drops_deleted_blocks():
 def test_garbage_raises_no_lasting_alarm_after_a_time_without_a_quorum():
     with Cluster.of(3) as cluster:
         garbage = leave_garbage_on_an_offline_node(cluster)
-        with cluster[0].paused("metadata"), cluster[1].paused("metadata"):
+        with ExitStack() as pauses:
+            def pause_metadata():
+                """A supervisor replaces a hung service, and the new one votes only after 2 s."""
+                for number in (0, 1):
+                    pauses.enter_context(cluster[number].paused("metadata"))
+
+            pause_metadata()
             restarted = cluster.restart(2)
-            wait_until(lambda: "did not report which blocks" in restarted.log(), 110, "its inquiry times out")
+            wait_until(
+                lambda: pause_metadata() or "did not report which blocks" in restarted.log(),
+                120, "its inquiry times out", interval_max=0.2,
+            )
         wait_until(
             lambda: not blocks(restarted) & garbage and cluster[0].cluster_status()["done"],
             2 * CATCH_UP_TIMEOUT,

@@ -198,6 +198,13 @@ impl Tallies {
         self.state.borrow().excluded.iter().copied().collect()
     }
 
+    /// Those of one partition.
+    pub(crate) fn excluded_in(&self, partition: u8) -> Vec<BlockId> {
+        let state = self.state.borrow();
+        let all = state.excluded.iter().copied();
+        all.filter(|id| id.partition() == partition).collect()
+    }
+
     /// Counts a record. `is_file` means that the block is also stored as a file. Returns false if
     /// there are too many records. All files must have been counted first.
     pub(crate) fn count_record(&self, id: &BlockId, pack: u32, page: u32, is_file: bool) -> bool {

@@ -259,6 +259,11 @@ impl<D: Disk> Replication<D> {
             }
         }
         let mut candidates = Vec::new();
+        if replicas.own_node().is_some() && result.lagging.is_empty() {
+            // Another node may have copied this garbage, so that the disks agree again.
+            candidates = self.shared.tallies.excluded_in(partition);
+        }
+        let is_settled = differing.is_empty() && candidates.is_empty();
         if replicas.own_node().is_none() {
             // A move can end without a full replica, so the new ones must confirm every stray.
             if replicas.is_moving() || !self.are_strays_waiting(partition, replicas, &result) {
@@ -280,7 +285,7 @@ impl<D: Disk> Replication<D> {
             candidates.sort_unstable();
             candidates.dedup();
         }
-        if differing.is_empty() {
+        if is_settled {
             return Ok(result);
         }
         for page in candidates.chunks(IDS_MAX) {

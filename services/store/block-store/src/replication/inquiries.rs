@@ -32,7 +32,6 @@ pub(crate) struct Inquiries {
     client: Cell<Option<SessionId>>,
     replies: RefCell<HashMap<u64, oneshot::Sender<Vec<BlockId>>>>,
     queue_signal: Notify,
-    next_number: Cell<u64>,
     unanswered_since: Cell<Option<Instant>>,
 }
 
@@ -59,8 +58,8 @@ impl Inquiries {
         if is_empty || self.unanswered_since.get().is_some_and(is_recent) {
             return None;
         }
-        let number = self.next_number.get();
-        self.next_number.set(number + 1);
+        // Random, because a late response can be to an inquiry from before a restart.
+        let number = runtime::random_u64();
         let (reply, answer) = oneshot::channel();
         self.replies.borrow_mut().insert(number, reply);
         let _guard = RemoveOnDrop(self, number);
@@ -161,7 +160,7 @@ mod tests {
                 (inquiry.shared, inquiry.local_only),
                 (vec![block(1)], vec![block(2)])
             );
-            inquiries.answer_inquiry(inquiry.number + 1, vec![block(1).id]);
+            inquiries.answer_inquiry(inquiry.number ^ 1, vec![block(1).id]);
             inquiries.answer_inquiry(inquiry.number, vec![block(2).id]);
         };
         let (unreferenced, ()) = tokio::join!(request, response);

@@ -56,9 +56,13 @@ impl<D: Disk> Replication<D> {
         let blocks_by_node = self.group_by_replica(blocks);
         let mut remaining = Remaining::default();
         let mut views = Vec::new();
+        let mut unconfirmed = BTreeSet::<&BlockId>::new();
         for (node, ids) in &blocks_by_node {
             for page in ids.chunks(IDS_MAX) {
-                match self.compare_with(node, page, &find_local).await {
+                let view = self.compare_with(node, page, &find_local).await;
+                let is_there = |id| view.as_ref().is_some_and(|view| view.present.contains(id));
+                unconfirmed.extend(page.iter().filter(|id| !is_there(*id)));
+                match view {
                     Some(view) => views.push(view),
                     None => remaining.add_missing(node, page),
                 }
@@ -66,6 +70,10 @@ impl<D: Disk> Replication<D> {
         }
         for id in blocks_by_node.values().flatten() {
             self.record_compared(id);
+            if !unconfirmed.contains(id) {
+                // Garbage that all replicas have must count on all, or their tallies would differ.
+                self.shared.tallies.exclude(id, false);
+            }
         }
         remaining.unreferenced = self.find_unreferenced(&views).await;
         for view in views {

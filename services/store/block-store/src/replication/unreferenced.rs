@@ -1,6 +1,6 @@
 //! Local blocks that no shard refers to and that are missing on some replica, for example after an
 //! interrupted upload. No node needs a copy of them, so they are left out of comparisons between
-//! nodes until the hourly sweep removes them.
+//! nodes until the hourly sweep removes them, or an audit finds them on all replicas.
 
 use super::Replication;
 use crate::disk::Disk;

@@ -5,6 +5,7 @@
 use super::*;
 use crate::tests::{call, condemn, delete, id_of};
 use protocol::block::BlockAnswer;
+use protocol::inventory::Tally;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::HashMap;
@@ -227,37 +228,71 @@ fn reporting_a_block_clears_its_sweep_mark() {
     });
 }
 
+fn tally(cluster: &Cluster, node: usize, block: &BlockRef) -> Tally {
+    let tallies = cluster.replication(node).inventory().tallies;
+    tallies[usize::from(block.id.partition())]
+}
+
+/// Three nodes, of which the first two have an unreferenced block, and leave it out of their tallies.
+async fn after_an_interrupted_upload() -> (Cluster, BlockRef) {
+    let cluster = Cluster::of(3).await;
+    cluster.set_placement(1, THREE, None).await;
+    for node in &cluster.nodes {
+        let files = &node.as_ref().unwrap().store.files;
+        for partition in 0..=u8::MAX {
+            files.count_partition(partition).unwrap();
+        }
+    }
+    cluster.isolate(2);
+    let client = cluster.client(0);
+    let block = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
+    drop(client);
+    cluster.network.deleted.borrow_mut().insert(block.id);
+    cluster.heal();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_ne!(tally(&cluster, 0, &block), tally(&cluster, 2, &block));
+    for node in 0..2 {
+        assert_eq!(cluster.replication(node).audit().await, Ok(0));
+    }
+    assert_eq!(cluster.holders(&block), [0, 1]);
+    for node in 0..2 {
+        assert_eq!(
+            tally(&cluster, node, &block),
+            tally(&cluster, 2, &block),
+            "n{node}"
+        );
+    }
+    (cluster, block)
+}
+
+#[test]
+fn garbage_that_reaches_all_replicas_counts_on_all() {
+    run(async {
+        let (cluster, block) = after_an_interrupted_upload().await;
+        // As if only the second node had no response from metadata, and repaired everything.
+        let deleted = cluster.network.deleted.take();
+        cluster.replication(1).review_unreferenced().await;
+        assert_eq!(cluster.replication(1).audit().await, Ok(0));
+        cluster.network.deleted.replace(deleted);
+        assert_eq!(cluster.holders(&block), [0, 1, 2]);
+        assert_ne!(tally(&cluster, 0, &block), tally(&cluster, 2, &block));
+
+        assert_eq!(cluster.replication(0).audit().await, Ok(0));
+        cluster.replication(0).review_unreferenced().await;
+        for node in 0..2 {
+            assert_eq!(
+                tally(&cluster, node, &block),
+                tally(&cluster, 2, &block),
+                "n{node}"
+            );
+        }
+    });
+}
+
 #[test]
 fn interrupted_upload_does_not_make_tallies_differ() {
     run(async {
-        let cluster = Cluster::of(3).await;
-        cluster.set_placement(1, THREE, None).await;
-        let tally = |node: usize, block: &BlockRef| {
-            let tallies = cluster.replication(node).inventory().tallies;
-            tallies[usize::from(block.id.partition())]
-        };
-        for node in &cluster.nodes {
-            let files = &node.as_ref().unwrap().store.files;
-            for partition in 0..=u8::MAX {
-                files.count_partition(partition).unwrap();
-            }
-        }
-        cluster.isolate(2);
-        let client = cluster.client(0);
-        let block = put_file(&client, &test_bytes(1, 50_000)).await.unwrap();
-        drop(client);
-        cluster.network.deleted.borrow_mut().insert(block.id);
-        cluster.heal();
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_ne!(tally(0, &block), tally(2, &block));
-        for node in 0..2 {
-            assert_eq!(cluster.replication(node).audit().await, Ok(0));
-        }
-        assert_eq!(cluster.holders(&block), [0, 1]);
-        for node in 0..2 {
-            assert_eq!(tally(node, &block), tally(2, &block), "n{node}");
-        }
-
+        let (cluster, block) = after_an_interrupted_upload().await;
         cluster.replication(0).copy_pending().await;
         assert_eq!(cluster.replication(0).pending_count(), 0);
 
@@ -265,14 +300,18 @@ fn interrupted_upload_does_not_make_tallies_differ() {
         cluster.network.deleted.borrow_mut().clear();
         for node in 0..2 {
             cluster.replication(node).review_unreferenced().await;
-            assert_ne!(tally(node, &block), tally(2, &block), "n{node}");
+            assert_ne!(
+                tally(&cluster, node, &block),
+                tally(&cluster, 2, &block),
+                "n{node}"
+            );
         }
         assert_eq!(cluster.replication(0).pending_count(), 1);
         cluster.replication(0).copy_pending().await;
         assert_eq!(cluster.replication(0).pending_count(), 0);
         assert_eq!(cluster.holders(&block), [0, 1, 2]);
         assert_eq!(cluster.replication(0).audit().await, Ok(0));
-        assert_eq!(tally(0, &block), tally(2, &block));
+        assert_eq!(tally(&cluster, 0, &block), tally(&cluster, 2, &block));
         // The answer arrives after a sweep has removed the block.
         let mut removed = block;
         removed.id.0[8] ^= 1;
@@ -285,7 +324,11 @@ fn interrupted_upload_does_not_make_tallies_differ() {
             cluster
                 .replication(0)
                 .record_unreferenced(&[removed], &unreferenced);
-            assert_eq!(tally(0, &block), tally(2, &block), "{place:?}");
+            assert_eq!(
+                tally(&cluster, 0, &block),
+                tally(&cluster, 2, &block),
+                "{place:?}"
+            );
         }
     });
 }
