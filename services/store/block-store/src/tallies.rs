@@ -86,6 +86,14 @@ fn subtract(tally: &mut Tally, short: u64) {
     tally.names ^= short;
 }
 
+/// The partition is the first byte of an id, so its ids are adjacent.
+fn in_partition(ids: &BTreeSet<BlockId>, partition: u8) -> impl Iterator<Item = BlockId> {
+    let mut first = BlockId([0; 32]);
+    first.0[0] = partition;
+    let rest = ids.range(first..).copied();
+    rest.take_while(move |id| id.partition() == partition)
+}
+
 impl Tallies {
     /// The tallies of all partitions, without the excluded blocks; `None` until all are counted, or
     /// if there are too many records.
@@ -130,15 +138,13 @@ impl Tallies {
         let Some(slot) = state.partitions.get_mut(usize::from(partition)) else {
             return 0;
         };
-        let in_partition = state
-            .excluded
-            .iter()
-            .filter(|id| id.partition() == partition);
-        let mut removed: BTreeSet<BlockId> = in_partition.copied().collect();
+        let mut removed: BTreeSet<BlockId> = in_partition(&state.excluded, partition).collect();
         for id in files {
             removed.remove(id);
         }
-        state.excluded.retain(|id| !removed.contains(id));
+        for id in &removed {
+            state.excluded.remove(id);
+        }
         let (previous, records) = match slot.take() {
             Some(previous) => (Some(previous.files), previous.records),
             None => (None, BTreeSet::new()),
@@ -200,9 +206,7 @@ impl Tallies {
 
     /// Those of one partition.
     pub(crate) fn excluded_in(&self, partition: u8) -> Vec<BlockId> {
-        let state = self.state.borrow();
-        let all = state.excluded.iter().copied();
-        all.filter(|id| id.partition() == partition).collect()
+        in_partition(&self.state.borrow().excluded, partition).collect()
     }
 
     /// Counts a record. `is_file` means that the block is also stored as a file. Returns false if
@@ -400,6 +404,27 @@ mod tests {
             tally(&complete_tallies_of(&[1, 2, 3])),
             "it was added again"
         );
+    }
+
+    #[test]
+    fn excluded_blocks_are_found_by_their_partition() {
+        let tallies = Tallies::default();
+        let ends = |partition: u8| {
+            [0, u8::MAX].map(|rest| {
+                let mut id = [rest; 32];
+                id[0] = partition;
+                BlockId(id)
+            })
+        };
+        for id in [0, 1, u8::MAX].into_iter().flat_map(ends) {
+            tallies.exclude(&id, true);
+        }
+        for partition in [0, 1, u8::MAX] {
+            assert_eq!(tallies.excluded_in(partition), ends(partition));
+        }
+        assert_eq!(tallies.excluded_in(2), []);
+        tallies.set_files(1, &[]);
+        assert_eq!(tallies.excluded(), [ends(0), ends(u8::MAX)].concat());
     }
 
     #[test]
