@@ -64,7 +64,7 @@ pub(crate) async fn follow(console: Rc<Console>) {
     }
     loop {
         let _ = sync_if_changed(&console).await;
-        sleep(SYNC_INTERVAL).await;
+        runtime::sleep_until_about(Instant::now() + SYNC_INTERVAL).await;
     }
 }
 

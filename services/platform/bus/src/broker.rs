@@ -113,18 +113,18 @@ impl Broker {
         built_in: BuiltIn<'_>,
     ) -> Result<(), Error> {
         let mut buffer = ReceiveBuffer::new();
-        let mut heartbeat = Instant::now();
+        let (mut heartbeats, mut tick) = (runtime::Heartbeats::default(), Instant::now());
         loop {
-            if heartbeat <= Instant::now() {
-                supervisor.alive()?;
+            if tick <= Instant::now() {
+                heartbeats.send_if_due(supervisor)?;
                 // Without membership, the bus would never learn that a node is revoked.
                 if self.membership.is_none() && self.doors.has("membership") {
                     self.connect_membership();
                 }
                 self.request_roster();
-                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
+                tick = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
             }
-            if self.wait(supervisor, heartbeat)?
+            if self.wait(supervisor, tick)?
                 && self
                     .serve_local(supervisor, built_in, &mut buffer)?
                     .is_break()

@@ -246,13 +246,10 @@ impl Node {
 
     fn serve(mut self, supervisor: &Supervisor) -> Result<(), Error> {
         let mut buffer = ReceiveBuffer::new();
-        let mut heartbeat = Instant::now();
+        let mut heartbeats = runtime::Heartbeats::default();
         loop {
-            if heartbeat <= Instant::now() {
-                supervisor.alive()?;
-                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
-            }
-            self.wait(supervisor, heartbeat)?;
+            heartbeats.send_if_due(supervisor)?;
+            self.wait(supervisor)?;
             while let Some((order, mut descriptors)) = supervisor.order(&mut buffer)? {
                 match (order, descriptors.pop()) {
                     (SupervisorMessage::Stop, _) => return Ok(()),
@@ -277,7 +274,7 @@ impl Node {
         }
     }
 
-    fn wait(&self, supervisor: &Supervisor, heartbeat: Instant) -> Result<(), Error> {
+    fn wait(&self, supervisor: &Supervisor) -> Result<(), Error> {
         let doors = self.server.iter().flat_map(PollServer::descriptors);
         let all = std::iter::once(supervisor.as_fd())
             .chain(doors)
@@ -286,7 +283,9 @@ impl Node {
             .chain(self.joining.iter().filter_map(Joining::poll_fd));
         let joining = self.joining.as_ref().and_then(Joining::deadline);
         let until = [self.gossip.deadline(), self.probes.deadline(), joining];
-        let until = until.into_iter().flatten().fold(heartbeat, Instant::min);
+        // For the heartbeats, and for the retries of unlocking.
+        let tick = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
+        let until = until.into_iter().flatten().fold(tick, Instant::min);
         runtime::wait_for(all, until).map_err(Error::Poll)
     }
 

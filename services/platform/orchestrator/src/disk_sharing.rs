@@ -21,7 +21,7 @@ pub(crate) fn begin(service: &ManagedService, cgroups: &Cgroups) -> Option<Write
     Some(WriteLimit::default())
 }
 
-/// Runs at each heartbeat. Reads nothing unless a guest runs.
+/// Runs once a second. Reads nothing unless a guest runs.
 pub(crate) fn adjust(services: &mut [ManagedService], cgroups: &Cgroups) {
     let store = LazyCell::new(|| {
         let counters = cgroups.disk_counters(&STORE).ok();

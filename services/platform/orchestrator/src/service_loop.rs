@@ -47,7 +47,8 @@ impl ServiceLoop<'_> {
         supervisor: &Supervisor,
     ) -> Result<(), Error> {
         let (mut buffer, mut supervisor_buffer) = (ReceiveBuffer::new(), ReceiveBuffer::new());
-        let (mut heartbeat, mut is_ready, mut stopping) = (Instant::now(), false, false);
+        let (mut tick, mut is_ready, mut stopping) = (Instant::now(), false, false);
+        let mut heartbeats = runtime::Heartbeats::default();
         let built_in = self.built_in;
         let mut read_supervisor = |services: &mut Services, stopping: &mut bool| {
             while let Some((order, descriptors)) = supervisor.order(&mut supervisor_buffer)? {
@@ -61,15 +62,15 @@ impl ServiceLoop<'_> {
         };
         loop {
             let now = Instant::now();
-            if heartbeat <= now {
-                supervisor.alive()?;
-                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
+            if tick <= now {
+                heartbeats.send_if_due(supervisor)?;
+                tick = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
                 let services = self.services.all.iter_mut();
                 services.for_each(ManagedService::retry_missing_listeners);
                 disk_sharing::adjust(&mut self.services.all, &self.resources.spawner.cgroups);
             }
             self.start_due(now)?;
-            let polled = self.wait(supervisor, heartbeat, stopping)?;
+            let polled = self.wait(supervisor, tick, stopping)?;
             read_supervisor(&mut self.services, &mut stopping)?;
             for service in &mut self.services.all {
                 service.turn(&polled, &mut buffer);
@@ -179,7 +180,7 @@ impl ServiceLoop<'_> {
     fn wait(
         &self,
         supervisor: &Supervisor,
-        heartbeat: Instant,
+        tick: Instant,
         stopping: bool,
     ) -> Result<PollResult, Error> {
         let services = &self.services.all;
@@ -199,7 +200,7 @@ impl ServiceLoop<'_> {
         let deadline = services
             .iter()
             .filter_map(|service| service.deadline(now, now_ms))
-            .fold(heartbeat, Instant::min);
+            .fold(tick, Instant::min);
         PollResult::wait(descriptors, deadline).map_err(Error::Poll)
     }
 

@@ -20,7 +20,7 @@ use protocol::Channel;
 use protocol::bus::{Accept, Door};
 use protocol::channel::ReceiveBuffer;
 use protocol::relay::{RELAYED_MAX, Relay, RelayRequest};
-use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
+use protocol::start::SupervisorMessage;
 use protocol::trace::Side;
 use protocol::wire::Conversation;
 use runtime::{Given, Supervisor, trace};
@@ -109,12 +109,9 @@ impl Server {
     fn serve(mut self, supervisor: &Supervisor) -> Result<(), Error> {
         let mut buffer = ReceiveBuffer::new();
         let mut chunk = vec![0; CHUNK_BYTES];
-        let mut heartbeat = Instant::now();
+        let mut heartbeats = runtime::Heartbeats::default();
         loop {
-            if heartbeat <= Instant::now() {
-                supervisor.alive()?;
-                heartbeat = Instant::now() + runtime::until_tick(HEARTBEAT_MS);
-            }
+            let heartbeat = heartbeats.send_if_due(supervisor)?;
             let ready = self.wait(supervisor, heartbeat)?;
             while let Some((order, _)) = supervisor.order(&mut buffer)? {
                 if order == SupervisorMessage::Stop {

@@ -18,6 +18,7 @@ mod client;
 mod clock;
 mod given;
 pub mod heap;
+mod heartbeats;
 mod idle;
 pub mod log;
 mod operator;
@@ -30,6 +31,7 @@ mod stream;
 mod sys;
 #[cfg(test)]
 mod tests;
+mod timer;
 pub mod trace;
 mod wait;
 
@@ -38,6 +40,7 @@ pub use channel::AsyncChannel;
 pub use client::{Bus, CallError, Client, Link};
 pub use clock::{since_boot_ms, unix_ms, until_tick};
 pub use given::{Error, Given, Supervisor};
+pub use heartbeats::Heartbeats;
 pub use idle::IdleTimer;
 pub use operator::ask_console;
 pub use poll_server::PollServer;
@@ -49,4 +52,5 @@ pub use serve::{
 };
 pub use stream::{Stream, receive_some, send_some};
 pub use sys::{exit_immediately, prefer_stable_source};
+pub use timer::sleep_until_about;
 pub use wait::{wait, wait_for, wait_on};

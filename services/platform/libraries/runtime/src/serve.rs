@@ -6,7 +6,7 @@ use crate::channel::{BUFFER, errno_of};
 use crate::{AsyncChannel, Bus, Error, Supervisor, trace};
 use protocol::bus::{Accept, Door, Origin};
 use protocol::channel::{MessageError, ReceiveError};
-use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
+use protocol::start::SupervisorMessage;
 use protocol::tls::SessionKeys;
 use protocol::trace::Side;
 use protocol::wire::{Conversation, Numbered};
@@ -53,6 +53,7 @@ pub trait Serve<C: Conversation>: 'static {
 
 /// Creates the event loop, which runs all async code of this thread.
 pub fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
+    crate::timer::record_start();
     tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .enable_all()
@@ -298,10 +299,8 @@ pub async fn supervise_with_handler(
     }
 }
 
-/// Heartbeats are the only work of most idle services, so they are rare unless they carry a trace.
 fn next_heartbeat() -> Instant {
-    let intervals = if trace::is_enabled() { 1 } else { 3 };
-    Instant::now() + crate::until_tick(intervals * HEARTBEAT_MS)
+    Instant::now() + crate::until_tick(crate::heartbeats::interval_ms())
 }
 
 /// The server's end of a connection, shared by its calls.

@@ -8,7 +8,8 @@ use super::store::OtherMembers;
 use super::tables::{Tables, bookkeeping_key};
 use super::types::{Entry, StoredMembership};
 use crate::Error;
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use raft_log::{DamagedLog, Log, OnDiskFile};
@@ -23,7 +24,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 pub(super) async fn run(data_dir: &DataDir, groups: &[Rc<Group>], others: &OtherMembers) {
     others.wait().await;
     retry(|| record_all(data_dir, groups)).await;
-    join_all(groups.iter().map(|group| follow_voters(data_dir, group))).await;
+    // Unlike `join_all`, this polls only the group that has changed.
+    let all = groups.iter().map(|group| follow_voters(data_dir, group));
+    FuturesUnordered::from_iter(all).collect().await
 }
 
 async fn retry<T>(write: impl Fn() -> Result<T, Error>) -> T {

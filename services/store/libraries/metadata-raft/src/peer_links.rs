@@ -23,6 +23,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+/// Ticks with this or a longer interval may be slightly late, which saves wake-ups.
+const COARSE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+
 /// How long calls to a node fail immediately after the node could not be reached.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
@@ -224,7 +227,11 @@ impl PeerLinks {
     pub fn tick(&self, interval: Duration) -> Sleep {
         let now = Instant::now();
         let past_ns = (now - self.created).as_nanos() % interval.as_nanos();
-        sleep_until(now + interval - Duration::from_nanos(past_ns as u64))
+        let deadline = now + interval - Duration::from_nanos(past_ns as u64);
+        match interval >= COARSE_INTERVAL_MIN {
+            true => runtime::sleep_until_about(deadline),
+            false => sleep_until(deadline),
+        }
     }
 
     /// The maximum payload size of a message, in bytes.

@@ -474,10 +474,8 @@ async fn run_timer<H: Handler>(
     status: Arc<ThreadStatus>,
     started: Instant,
 ) {
-    let mut second = tokio::time::interval(Duration::from_secs(1));
     let mut trimmed_s = 0;
     loop {
-        second.tick().await;
         let now_s = started.elapsed().as_secs();
         status.tick_s.store(now_s, Ordering::Relaxed);
         worker.connections.tick(now_s);
@@ -490,6 +488,7 @@ async fn run_timer<H: Handler>(
             worker.connections.reset_parked_count();
             runtime::heap::trim();
         }
+        runtime::sleep_until_about(tokio::time::Instant::now() + Duration::from_secs(1)).await;
     }
 }
 

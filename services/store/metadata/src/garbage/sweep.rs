@@ -203,7 +203,7 @@ impl Sweep {
             },
             first_barrier: Some(now + shared::FIRST_BARRIER_DELAY),
         };
-        let mut timer = tokio::time::interval(POLL_INTERVAL);
+        let mut timer = std::pin::pin!(tokio::time::sleep_until(now));
         loop {
             tokio::select! {
                 request = pass_requests.recv() => {
@@ -212,7 +212,8 @@ impl Sweep {
                     // The requester may have stopped waiting.
                     let _ = done.send(outcome);
                 }
-                _ = timer.tick() => {
+                () = &mut timer => {
+                    timer.set(self.proposer.tick(POLL_INTERVAL));
                     // An error loses nothing: the next round continues from here.
                     if let Err(error) = self.run_due_tasks(&mut deadlines).await {
                         runtime::warn!("sweep: {error}");
