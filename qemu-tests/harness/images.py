@@ -299,7 +299,7 @@ def nodejs() -> Path:
     """Node.js 26 from conda-forge, under the tag that the recipe `calls` names."""
     prefix = conda("nodejs=26.10.0", dependencies=True)
     return build(
-        "node:26.10.0-bookworm-slim",
+        "node:26.15.1-bookworm-slim",
         copied("node", {f"usr/local/{name}": prefix / name for name in ("bin/node", "lib")}),
         command=["node"],
         ports=[],

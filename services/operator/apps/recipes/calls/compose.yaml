@@ -14,7 +14,7 @@ x-health: &health
 services:
   rooms:
     <<: *confined
-    image: node:26.10.0-bookworm-slim
+    image: node:26.15.1-bookworm-slim
     entrypoint: [node, /app/server.mjs]
     user: node
     mem_limit: 256m
