@@ -60,7 +60,7 @@ pub fn run(mut given: Given, settings: Settings, built_in: BuiltIn<'_>) -> Resul
             stopped = runtime::supervise_with_updates(&supervisor, || true, update) => Ok(stopped?),
             ended = runtime::answer_door(door, conversations) => match ended? {},
             // Clients repeat a call that the exit aborts.
-            () = service.idle.wait(|| false) => Ok(()),
+            () = service.idle.wait(monitoring::has_costly_caches) => Ok(()),
         }
     })
 }

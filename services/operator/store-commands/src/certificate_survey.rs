@@ -16,8 +16,10 @@ use protocol::metadata::VaultSecret;
 use runtime::unix_ms;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 use stored_certificates::{PREFIX, Source, entry_names};
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 /// Up to this many certificates, `status` runs a full survey.
@@ -35,6 +37,8 @@ const HORIZON_MS: u64 = 20 * 60_000;
 
 thread_local! {
 static LAST: RefCell<Survey> = RefCell::default();
+/// Held during the first survey.
+static FIRST: Rc<Mutex<()>> = Rc::default();
 }
 
 #[derive(Default)]
@@ -110,9 +114,11 @@ pub(crate) async fn repeat(console: &ReadOnlyConsole, has_https: bool) {
     while !has_https && is_small(Freshness::Periodic) {
         sleep(UPDATE_INTERVAL).await;
     }
+    let mut surveyed = LAST.with_borrow(|last| last.is_complete.then_some(last.count));
     loop {
-        sleep(SURVEY_DELAY).await;
-        let Ok(count) = survey(console).await else {
+        let Some(count) = surveyed.take() else {
+            sleep(SURVEY_DELAY).await;
+            surveyed = survey(console).await.ok();
             continue;
         };
         for _ in 0..count / CERTIFICATES_PER_UPDATE {
@@ -121,6 +127,20 @@ pub(crate) async fn repeat(console: &ReadOnlyConsole, has_https: bool) {
         }
         sleep(UPDATE_INTERVAL).await;
     }
+}
+
+/// Runs a survey, unless one is complete. Concurrent callers share it.
+pub(crate) async fn complete_first(console: &ReadOnlyConsole) {
+    let turn = FIRST.with(Rc::clone);
+    let _turn = turn.lock().await;
+    if !is_complete() {
+        let _ = survey(console).await;
+    }
+}
+
+/// Whether there are too many certificates to read them for each report.
+pub(crate) fn is_costly() -> bool {
+    !is_small(Freshness::Current)
 }
 
 pub(crate) fn is_complete() -> bool {

@@ -36,6 +36,11 @@ pub fn configure(address: PublicAddress) {
     publish::set_address(address);
 }
 
+/// Whether a new process would have to read much before its first report.
+pub fn has_costly_caches() -> bool {
+    certificate_survey::is_costly()
+}
+
 /// The findings that trigger alerts.
 #[inline(never)]
 pub fn findings(console: &ReadOnlyConsole) -> PendingReport<'_, Findings> {
@@ -70,16 +75,11 @@ pub fn metrics(console: &ReadOnlyConsole, has_quorum: bool) -> PendingReport<'_,
 /// values stay, and a new process reads the node's last copy, so no alert is resolved by mistake.
 async fn load_state(console: &ReadOnlyConsole) {
     let is_first = !certificate_survey::is_complete();
-    let first_survey = async {
-        if is_first {
-            let _ = certificate_survey::survey(console).await;
-        }
-    };
     let load = Box::pin(async {
         tokio::join!(
             scheduled_backups::load(console),
             sync_problem::load(console),
-            first_survey
+            certificate_survey::complete_first(console)
         );
     });
     match is_first {

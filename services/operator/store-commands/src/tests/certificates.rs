@@ -1,7 +1,7 @@
 //! Tests of `status` with many certificates.
 
 use super::*;
-use crate::certificate_survey::{summary, survey, update};
+use crate::certificate_survey::{complete_first, is_costly, summary, survey, update};
 use crate::status::Freshness;
 use stored_certificates::{Failure, Source, StoredCertificate, entry_name};
 
@@ -60,6 +60,21 @@ fn fixed_finding_disappears_without_a_survey() {
         assert_eq!(status["certificates_failing"], 0);
         let first_end_ms = status["certificates_first_end_ms"].as_u64().unwrap();
         assert!(first_end_ms > runtime::unix_ms() + 79 * DAY_MS);
+    });
+}
+
+#[test]
+fn concurrent_reports_share_the_first_survey() {
+    run(async {
+        let mock = node_with_many_certificates();
+        let console = console(&mock);
+        assert!(!is_costly());
+        tokio::join!(complete_first(&console), complete_first(&console));
+        complete_first(&console).await;
+        let shared = mock.call_count.take();
+        survey(&console).await.unwrap();
+        assert_eq!(shared, mock.call_count.get());
+        assert!(is_costly());
     });
 }
 
