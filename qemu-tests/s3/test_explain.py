@@ -5,7 +5,7 @@ import json
 from botocore import UNSIGNED
 from botocore.exceptions import ClientError
 
-NAMES = ["reader", "stranger", "bound"]
+NAMES = ["reader", "stranger", "bound", "guest"]
 CONDITIONS = [
     {}, {}, {"StringEquals": {"s3:ExistingObjectTag/kind": "open"}}, {"StringEquals": {"aws:username": "stranger"}},
     {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}},
@@ -41,8 +41,9 @@ def test_explanation_agrees_with_requests_under_random_rules(home, s3, rng, tmp_
     for _ in range(50):
         rules = [statement(rng, Principal=rng.choice(principals)) for _ in range(3)]
         s3.put_bucket_policy(Bucket="home", Policy=json.dumps({"Version": "2012-10-17", "Statement": rules}))
-        (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement(rng)}))
-        home.run_json("key", "policy", "bound", "--file", tmp_path / "policy")
+        for name in ("bound", "guest"):
+            (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement(rng)}))
+            home.run_json("key", "policy", name, "--file", tmp_path / "policy")
         block = {name: rng.random() < 0.3 for name in ("IgnorePublicAcls", "RestrictPublicBuckets")}
         s3.put_public_access_block(Bucket="home", PublicAccessBlockConfiguration=block)
         for key in objects:

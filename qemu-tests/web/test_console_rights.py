@@ -103,7 +103,7 @@ def test_owner_manages_only_their_own_bucket(home, tmp_path):
     assert "denied" in command(home, owner, "bucket", "public", "own", "on"), "a policy replaces its rights"
 
 
-def test_explain_hides_outsiders_from_a_key_without_a_role(home):
+def test_explain_hides_outsiders_from_a_key_without_a_role(home, tmp_path):
     owner = home.run_json("key", "create", "nosy", "--create-buckets")
     outsider = home.run_json("key", "create", "bystander")
     statement = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::nosy/*"}
@@ -113,3 +113,9 @@ def test_explain_hides_outsiders_from_a_key_without_a_role(home):
     assert "bystander" in [row["who"] for row in home.run_json("explain", "nosy/a")]
     rows = {row["who"]: row["access_key"] for row in command(home, owner, "explain", "nosy/a")["done"]}
     assert "bystander" not in rows and {"nosy", "others"} <= set(rows) and not any(rows.values())
+
+    del statement["Principal"]
+    (tmp_path / "policy").write_text(json.dumps({"Statement": statement}))
+    home.run_json("key", "policy", "bystander", "--file", tmp_path / "policy")
+    rows = {row["who"]: row["can_read"] for row in command(home, owner, "explain", "nosy/a")["done"]}
+    assert rows["bystander"] == "yes", "the owner sees whom an operator has admitted"

@@ -311,7 +311,7 @@ impl UserChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{BucketId, Metadata, VaultSecret};
+    use crate::metadata::{BucketId, Metadata, PolicyHolder, VaultSecret};
     use crate::wire::Conversation;
 
     #[test]
@@ -396,6 +396,13 @@ mod tests {
         check(Operation::VaultEntry { name }, &["backup", "accounts"]);
         let name = members::IDENTITY_KEYS.into();
         check(Operation::VaultEntry { name }, &["identity"]);
+        let policies = |after| {
+            let text = String::new();
+            UserRead::FindPolicies { text, after }.into()
+        };
+        check(policies(None), &["keys", "backup"]);
+        let after = Some(PolicyHolder::Key(String::new()));
+        check(policies(after), &["keys", "backup", "self-service"]);
         let user = "ana".into();
         check(UserRead::GetLogin { user }.into(), &["accounts"]);
         let (user, role) = ("ana".into(), None);

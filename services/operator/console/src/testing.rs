@@ -525,6 +525,7 @@ impl MockNode {
                 bytes: 0,
             }),
             Operation::ListPolicies { .. }
+            | Operation::ReadUsers(UserRead::FindPolicies { .. })
             | Operation::ListNonSitePolicies { .. }
             | Operation::ListSiteLogins { .. } => Ok(Reply::Policies {
                 revision: 1,

@@ -4,11 +4,12 @@
 //! conditions such as the client's address remain undecided. `qemu-tests/s3/test_explain.py`
 //! compares the two.
 
+mod keys;
+
 use crate::access_keys::authorize;
-use crate::{access_keys, buckets, users, vault};
+use crate::{buckets, users, vault};
 use console::report::{Answer, CommandError, Report, insert_message};
 use console::{Caller, Console};
-use futures_util::{StreamExt, stream};
 use protocol::bucket_settings::SettingKind;
 use protocol::message;
 use protocol::message::Message;
@@ -22,9 +23,6 @@ use s3_wire::settings::PublicAccessBlock;
 use s3_wire::tags::Tag;
 use serde_json::{Value, json};
 use std::collections::HashMap;
-
-/// The number of keys that are looked up at a time.
-const LOOKUPS_MAX: usize = 32;
 
 /// An object, which need not exist.
 struct Object<'a> {
@@ -72,30 +70,24 @@ pub(crate) async fn explain(console: &Console, caller: &Caller, bucket: &str, ke
         policy: None,
         ..object
     };
-    let anonymous = authorize(console, None, Some(&bucket.name)).await?;
-    let policy = anonymous.documents.bucket_policy.as_deref();
-    object.policy = policy.map(|text| parse(text, PolicyOwner::Bucket(&bucket.name)));
+    let mut anonymous = authorize(console, None, Some(&bucket.name)).await?;
+    let policy = anonymous.documents.bucket_policy.take();
+    object.policy = policy.map(|text| parse(&text, PolicyOwner::Bucket(&bucket.name)));
     let anonymous_rules = rules(&anonymous, &object);
     let mut rows = vec![row("everybody", None, &anonymous_rules)];
-    let keys = access_keys::all_keys(console).await?;
-    let name = Some(bucket.name.as_str());
-    let callers = stream::iter(&keys).map(|(key, _)| async move {
-        (key, authorize(console, Some(&key.access_key), name).await)
-    });
-    let mut callers = callers.buffered(LOOKUPS_MAX);
-    while let Some((key, caller)) = callers.next().await {
-        let caller = caller?;
-        if is_confined && rules(&caller, &without_documents).is_empty() {
-            continue;
+    let visit = |key: &AccessKey, caller: &Authorization| {
+        if is_confined && rules(caller, &without_documents).is_empty() {
+            return;
         }
-        let key_rules = rules(&caller, &object);
+        let key_rules = rules(caller, &object);
         // Omit a key whose rules equal the `everybody` row: it adds nothing, and a bucket owner
         // need not see it.
         if key_rules != anonymous_rules {
             let access_key = (!is_confined).then_some(key.access_key.as_str());
             rows.push(row(&key.name, access_key, &key_rules));
         }
-    }
+    };
+    keys::each(console, &bucket.name, &anonymous, visit).await?;
     let shares = buckets::sharing::shares(console, &bucket.name).await?;
     let mut first_users = HashMap::new();
     if object.list.is_some() {

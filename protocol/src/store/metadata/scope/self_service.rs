@@ -5,7 +5,7 @@ use super::{Change, FIRST_USER_PREFIX, Operation, ROLE_PREFIX, UserChange, UserR
 use crate::bucket_settings::SettingKind::{
     AccessLists, Policy, PublicAccessBlock, Site, SitePassword, Website,
 };
-use crate::metadata::RESERVED_NAMES_PREFIX;
+use crate::metadata::{PolicyHolder, RESERVED_NAMES_PREFIX};
 
 /// The vault entries that it may read, write and delete: claims of domains, the deploys of a
 /// site's snapshots, and share links.
@@ -52,7 +52,12 @@ impl Operation {
                 | UserRead::ListShares { .. }
                 | UserRead::ListUserKeys { .. }
                 | UserRead::ListUserRights { .. }
-                | UserRead::ListBucketKeys { .. },
+                | UserRead::ListBucketKeys { .. }
+                // Only the policies of keys, which `Authorize` also returns.
+                | UserRead::FindPolicies {
+                    after: Some(PolicyHolder::Key(_)),
+                    ..
+                },
             )
             | Self::ChangeUsers(
                 UserChange::CreateUserKey { .. }

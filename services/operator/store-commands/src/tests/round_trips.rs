@@ -21,8 +21,8 @@ fn user_list_reads_a_page_of_footprints_in_one_call() {
         let listed = json(&console(&mock), &["user", "list", "--limit", "500"]).await;
         let used = column(&listed["users"], "used_bytes");
         assert_eq!((used[0], &used[1..]), (8_000, &[6_000; 499][..]));
-        // The users, their profiles, two pages of their buckets, and the functions of the first page.
-        assert_eq!(mock.call_count.get(), 5);
+        // The users, two batches of profiles, two pages of buckets, and the functions of the first.
+        assert_eq!(mock.call_count.get(), 6);
     });
 }
 
@@ -68,16 +68,28 @@ fn calls_for_a_page_do_not_grow_with_its_buckets() {
 }
 
 #[test]
-fn explain_looks_up_keys_concurrently() {
+fn explain_looks_up_only_the_keys_of_the_bucket_and_those_concurrently() {
     run(async {
         let mock = MockNode::new();
-        let console = console(&mock);
+        let (console, mut counts) = (console(&mock), Vec::new());
         text(&console, &["bucket", "create", "photos"]).await;
-        for number in 0..8 {
-            text(&console, &["key", "create", &format!("key-{number}")]).await;
+        for names in [&["a"][..], &["b", "c", "d"]] {
+            for name in names {
+                text(&console, &["key", "create", name]).await;
+            }
+            mock.call_count.set(0);
+            text(&console, &["explain", "photos/cat.jpg"]).await;
+            counts.push(mock.call_count.get());
         }
+        assert_eq!(counts[0], counts[1]);
+        for name in ["a", "b", "c"] {
+            let allow = ["key", "allow", name, "--bucket", "photos", "--read"];
+            text(&console, &allow).await;
+        }
+        mock.call_count.set(0);
         mock.largest_batch.set(0);
         text(&console, &["explain", "photos/cat.jpg"]).await;
+        assert_eq!(mock.call_count.get(), counts[0] + 3);
         assert!(mock.largest_batch.get() > 1);
     });
 }

@@ -3,7 +3,6 @@
 use super::find;
 use console::Console;
 use console::report::{Answer, CommandError, done};
-use futures_util::future::try_join_all;
 use members::profile::{Change, email_owner, parse_display_name, parse_email};
 use members::{Profile, Registry, vault};
 use protocol::message;
@@ -11,9 +10,6 @@ use protocol::metadata::scope::members::PROFILE_PREFIX;
 use protocol::metadata::{MetadataError, User, request};
 use serde_json::json;
 use std::collections::BTreeMap;
-
-/// For more users, listing all profiles needs fewer calls.
-const SINGLE_READS_MAX: usize = 100;
 
 #[derive(clap::Args)]
 #[group(skip)]
@@ -136,13 +132,13 @@ pub(crate) async fn all(console: &Console) -> Result<BTreeMap<String, Profile>, 
 pub(super) async fn of_users(
     console: &Console,
     users: &[User],
-) -> Result<Vec<Profile>, MetadataError> {
-    if users.len() <= SINGLE_READS_MAX {
-        return try_join_all(users.iter().map(|user| Profile::read(console, user))).await;
-    }
-    let mut all = all(console).await?;
-    Ok(users
-        .iter()
-        .map(|user| all.remove(&user.id()).unwrap_or_default())
-        .collect())
+) -> Result<Vec<Profile>, CommandError> {
+    let names = users.iter().map(|user| members::profile::entry(&user.id()));
+    let requests = names.map(|name| request::VaultEntry { name });
+    let decode = |entry: Option<_>| entry.as_ref().map(vault::decode);
+    let found = crate::lookups::read(console, requests, decode).await?;
+    let profiles = found.into_iter();
+    profiles
+        .map(|one| Ok(one.transpose()?.unwrap_or_default()))
+        .collect()
 }

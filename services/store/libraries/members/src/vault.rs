@@ -90,7 +90,8 @@ fn listing(prefix: &str, after: Option<String>) -> request::ListVault {
     }
 }
 
-fn decode<T: DeserializeOwned>(entry: &VaultEntry) -> Result<T, MetadataError> {
+/// The record in an entry.
+pub fn decode<T: DeserializeOwned>(entry: &VaultEntry) -> Result<T, MetadataError> {
     let damaged = |_| MetadataError::Refused(format!("the record {} is damaged", entry.name));
     serde_json::from_slice(&entry.value).map_err(damaged)
 }
