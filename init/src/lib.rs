@@ -220,14 +220,10 @@ impl<'a> Init<'a> {
     fn wait(&self) -> Result<(), Error> {
         let deadlines = [
             self.daemons.deadline(),
-            self.system_services.deadline(),
             self.appliance.as_ref().map(Appliance::deadline),
+            (self.stopping.is_some()).then(|| Instant::now() + Duration::from_millis(10)),
         ];
-        let longest = Instant::now()
-            + match self.stopping {
-                Some(_) => Duration::from_millis(10),
-                None => system_services::CHECK_INTERVAL,
-            };
+        let longest = self.system_services.deadline();
         let deadline = deadlines.into_iter().flatten().fold(longest, Instant::min);
         let descriptors = std::iter::once(self.signals.as_fd())
             .chain(self.daemons.descriptors())

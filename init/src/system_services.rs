@@ -16,7 +16,7 @@ use supervision::{Event, Reason, Spawner, StartOptions, SupervisedProcess};
 use system_service::{SystemService, WakeUp, files};
 
 /// How often the conditions of each [`WakeUp`] are checked.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time to stop. A service that has not exited after twice this time hangs in the kernel.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -113,17 +113,18 @@ impl SystemServices {
         })
     }
 
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Instant {
         // A running one that is overdue may hang in the kernel. The loop turns often enough for it.
         self.processes()
             .filter(|one| !one.is_running())
             .filter_map(SupervisedProcess::deadline)
-            .min()
+            .fold(self.next_check, Instant::min)
     }
 
     pub(crate) fn start_due(&mut self, manifests: &Manifests, spawner: &Spawner, log: &mut Log) {
         if self.next_check <= Instant::now() {
-            self.next_check = Instant::now() + CHECK_INTERVAL;
+            let interval_ms = CHECK_INTERVAL.as_millis() as u64;
+            self.next_check = Instant::now() + runtime::until_tick(interval_ms);
             self.all
                 .iter_mut()
                 .filter(|one| one.is_due())

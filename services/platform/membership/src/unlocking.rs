@@ -20,7 +20,7 @@ const PREFIX: &[u8] = b"trousseau unlock";
 /// The contexts of BLAKE3's key derivation. They must never change, or no disk would unlock.
 const SHARE_CONTEXT: &str = "trousseau 2026 unlock share";
 const MASK_CONTEXT: &str = "trousseau 2026 unlock mask";
-/// Requests and inquiries are repeated with each heartbeat, but no more often than this.
+/// Requests and inquiries are repeated at least once a second, but no more often than this.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a helper waits for members that do not respond to its inquiry.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(10);

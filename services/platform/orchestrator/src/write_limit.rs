@@ -23,7 +23,7 @@ const RATE_MIN: u64 = 4 << 20;
 /// A limit that works hides whether it is still needed, so it expires.
 const LIFETIME_MS: u64 = 120_000;
 
-/// The counters at one heartbeat.
+/// The counters at one moment.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sample {
     pub(crate) at_ms: u64,

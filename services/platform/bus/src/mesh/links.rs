@@ -25,8 +25,8 @@ const VIEW_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const VIEW_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The interval at which this node's addresses and the topology are checked.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
-/// Pings are due this much earlier, so that they do not miss the heartbeat that wakes the bus.
-const HEARTBEAT_JITTER: Duration = Duration::from_millis(100);
+/// Pings are due this much earlier, so that they do not miss the tick that wakes the bus.
+const TICK_JITTER: Duration = Duration::from_millis(100);
 /// How long a zone must be the only relay before that is reported. A link failure looks the same
 /// until it has timed out on all nodes.
 const ONLY_RELAY_DELAY: Duration = Duration::from_secs(15);
@@ -261,7 +261,7 @@ impl Links {
     /// Returns whether the paths may have changed.
     pub(super) fn refresh(&mut self, roster: Option<&Roster>, now: Instant) -> bool {
         if self.next_ping <= now {
-            self.next_ping = now + PING_INTERVAL - HEARTBEAT_JITTER;
+            self.next_ping = now + PING_INTERVAL - TICK_JITTER;
             self.peers.values_mut().for_each(|peer| peer.ping(now));
         }
         if self.next_refresh <= now {

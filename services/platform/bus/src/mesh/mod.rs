@@ -465,7 +465,7 @@ impl Mesh {
             .chain(self.links.poll_set())
     }
 
-    /// The next deadline of a session or of a link test. For the other timers, the bus's heartbeat
+    /// The next deadline of a session or of a link test. For the other timers, the bus's tick
     /// wakes it often enough.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let calls = self.calls.iter().map(|call| call.until);
