@@ -11,7 +11,7 @@ use crate::trace::Row;
 use crate::wire::Conversation;
 use serde::{Deserialize, Serialize};
 
-/// The usual interval between two heartbeats of a process, in milliseconds.
+/// The shortest interval between two heartbeats of a process, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 1_000;
 /// A supervisor kills and restarts a process that has sent nothing for this long, in milliseconds.
 pub const HANG_TIMEOUT_MS: u64 = 15_000;

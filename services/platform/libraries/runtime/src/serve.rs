@@ -53,11 +53,11 @@ pub trait Serve<C: Conversation>: 'static {
 
 /// Creates the event loop, which runs all async code of this thread.
 pub fn event_loop() -> std::io::Result<tokio::runtime::Runtime> {
-    crate::timer::record_start();
     tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .enable_all()
         .build()
+        .inspect(|_| crate::timer::record_start())
 }
 
 /// Runs a service with its connection to the bus, on the event loop of this thread.

@@ -13,9 +13,10 @@ thread_local! {
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Called just before this thread's event loop is created.
+/// Called just after this thread's event loop was created. tokio has read the clock less than a
+/// millisecond ago, and rounds each deadline up to a whole millisecond.
 pub(crate) fn record_start() {
-    START.set(Some(Instant::now()));
+    START.set(Instant::now().checked_sub(Duration::from_millis(1)));
 }
 
 /// Sleeps until `deadline`, or up to 64 ms longer if that saves a wake-up.
