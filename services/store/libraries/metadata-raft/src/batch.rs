@@ -19,8 +19,9 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Sleep, sleep};
 
-/// How long entries wait for further ones. It must allow the clients to send their next writes.
-const HOLD_TIMEOUT: Duration = Duration::from_millis(2);
+/// How long entries wait for further ones. It must allow the clients to send their next writes,
+/// also through another busy node.
+const HOLD_TIMEOUT: Duration = Duration::from_millis(5);
 /// A batch of this many entries waits for no more.
 const ENTRIES_MAX: usize = 64;
 /// How long a new commit index waits for entries with which it can be sent, and how long entries
