@@ -346,8 +346,10 @@ impl Executor {
         match step {
             Step::AddLearner(raft_id) => {
                 let name = name_of(roster, *raft_id)?;
+                let start = Instant::now();
                 let sent = self.send_keys(&name).await;
-                sent.inspect_err(|_| state.attempts.record_failure(*raft_id))?;
+                state.attempts.record_call(*raft_id, start, sent.is_ok());
+                sent?;
                 if shard == 0 {
                     self.service.registry_lease.reinstate(*raft_id);
                 }

@@ -13,6 +13,10 @@ pub(crate) const AMPLE_FACTOR: u64 = 16;
 const SMALL_SHARD_BYTES: u64 = 1 << 20;
 /// How long other candidates are preferred to one that did not respond.
 const FAILURE_MEMORY: Duration = Duration::from_secs(2 * 60);
+/// The same after a single quick failure. A node that has just joined is unreachable for a moment.
+const FAILURE_MEMORY_MIN: Duration = Duration::from_secs(5);
+/// Between these limits, a node is avoided for this many times as long as its calls have failed.
+const BACKOFF_FACTOR: u32 = 4;
 /// How long a node needs ample room after it has run out of space during a transfer. Multiplied by
 /// the shard's number, so that the shards do not try again at the same time.
 const OVERFLOW_MEMORY: Duration = Duration::from_secs(60 * 60);
@@ -52,14 +56,28 @@ impl Fitness {
 /// The failed attempts of one shard's leader, with their times.
 #[derive(Default)]
 pub(crate) struct Attempts {
-    failures: BTreeMap<u64, Instant>,
+    /// Until when each node that did not respond is avoided.
+    avoided_until: BTreeMap<u64, Instant>,
+    /// The start of each node's first failed call since its last successful one.
+    failing_since: BTreeMap<u64, Instant>,
     overflows: BTreeMap<u64, Instant>,
 }
 
 impl Attempts {
-    /// Records that a node did not respond.
-    pub(crate) fn record_failure(&mut self, node: u64) {
-        self.failures.insert(node, Instant::now());
+    /// Records the result of a call to a candidate, which began at `start`.
+    pub(crate) fn record_call(&mut self, node: u64, start: Instant, has_succeeded: bool) {
+        if has_succeeded {
+            self.failing_since.remove(&node);
+            return;
+        }
+        let time = self.failing_since.entry(node).or_insert(start).elapsed() * BACKOFF_FACTOR;
+        self.avoid(node, time.clamp(FAILURE_MEMORY_MIN, FAILURE_MEMORY));
+    }
+
+    fn avoid(&mut self, node: u64, time: Duration) {
+        let until = Instant::now() + time;
+        let known = self.avoided_until.entry(node).or_insert(until);
+        *known = until.max(*known);
     }
 
     /// Rates the nodes for a shard of `bytes` bytes.
@@ -72,14 +90,16 @@ impl Attempts {
         down: &BTreeSet<u64>,
     ) -> Fitness {
         for learner in members.learners.difference(&members.reachable) {
-            self.record_failure(*learner);
+            self.avoid(*learner, FAILURE_MEMORY);
         }
         // When a home's power returns, its first node must not replace a voter that still starts.
         let mut voters = members.voters.iter().flatten();
         if voters.any(|voter| !members.reachable.contains(voter)) {
-            down.iter().for_each(|node| self.record_failure(*node));
+            down.iter()
+                .for_each(|node| self.avoid(*node, FAILURE_MEMORY));
         }
-        self.failures.retain(|_, at| at.elapsed() < FAILURE_MEMORY);
+        self.avoided_until
+            .retain(|_, until| *until > Instant::now());
         self.overflows
             .retain(|_, at| at.elapsed() < OVERFLOW_MEMORY * shard.into());
         let mut rooms = BTreeMap::new();
@@ -90,7 +110,7 @@ impl Attempts {
             }
             rooms.insert(*node, self.room(shard, bytes, members, *node, report));
         }
-        let unresponsive = self.failures.keys().chain(down).copied().collect();
+        let unresponsive = self.avoided_until.keys().chain(down).copied().collect();
         Fitness {
             rooms,
             unresponsive,
@@ -149,6 +169,27 @@ mod tests {
         assert!(!is_candidate(&[3]));
         tokio::time::advance(FAILURE_MEMORY).await;
         assert!(is_candidate(&[3]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn node_is_avoided_longer_the_longer_its_calls_fail() {
+        let mut attempts = Attempts::default();
+        let mut seconds_avoided = async |call_seconds, has_succeeded| {
+            let start = Instant::now();
+            tokio::time::advance(Duration::from_secs(call_seconds)).await;
+            attempts.record_call(4, start, has_succeeded);
+            let (members, end) = (Members::default(), Instant::now());
+            let mut rate = || attempts.rate(1, 0, &members, &BTreeMap::new(), &[].into());
+            while rate().unresponsive.contains(&4) {
+                tokio::time::advance(Duration::from_secs(1)).await;
+            }
+            end.elapsed().as_secs()
+        };
+        for expected in [5, 20, 100, 120] {
+            assert_eq!(seconds_avoided(0, false).await, expected);
+        }
+        assert_eq!(seconds_avoided(0, true).await, 0);
+        assert_eq!(seconds_avoided(10, false).await, 40, "a timeout");
     }
 
     #[test]

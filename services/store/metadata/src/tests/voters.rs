@@ -158,6 +158,22 @@ fn full_voter_hands_over_discards_its_rows_and_can_return() {
 }
 
 #[test]
+fn new_node_replaces_a_full_voter_although_its_first_call_fails() {
+    World::run(2, 2, |world| async move {
+        world.create_cluster(3).await;
+        set_free(&world, "n3", CRITICAL).await;
+        world.join("n4", "zone-4", 1).await;
+        world.kill("n4");
+        sleep(Duration::from_secs(3)).await;
+        assert!(!votes(&world, "n4", 1));
+        world.start("n4").await;
+        let is_replaced = || (0..2).all(|shard| votes(&world, "n4", shard));
+        let time = world.wait_until("n4 votes", is_replaced).await;
+        assert!(time < Duration::from_secs(15), "{time:?}");
+    });
+}
+
+#[test]
 fn paused_follower_costs_no_traffic_and_catches_up() {
     World::run(3, 2, |world| async move {
         world.create_cluster(3).await;
