@@ -35,11 +35,12 @@ def pytest_runtest_makereport(item, call):
     outcome = yield
     report = outcome.get_result()
     if report.failed:
+        # The test's own nodes come first. Those that still run may belong to another test's fixture.
+        if Home.last_output:
+            report.sections.append(("log of a node that has ended", Home.last_output))
         for home in Home.running:
             tail = "\n".join(home.log().splitlines()[-150:])
             report.sections.append((f"log of the node {home.directory.name}", tail))
-        if Home.last_output:
-            report.sections.append(("log of a node that has ended", Home.last_output))
         for machine in Machine.running:
             report.sections.append(
                 (f"console of the machine {machine.directory.name}", "\n".join(machine.console().splitlines()[-200:]))
