@@ -16,8 +16,8 @@ pub use sys::attach_loop_device;
 use protocol::Channel;
 use protocol::applications::{VOLUME_FILE, VolumeSettings};
 use protocol::channel::ReceiveBuffer;
-use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
-use runtime::{Given, Supervisor};
+use protocol::start::SupervisorMessage;
+use runtime::{Given, Heartbeats, Supervisor};
 use rustix::fs::{Mode, OFlags, openat, syncfs};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag,
@@ -27,12 +27,11 @@ use rustix::net::SendFlags;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::time::Instant;
 
 /// The process's manifest.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
 
-/// A mounted file system grows by this much between two heartbeats.
+/// A mounted file system grows in steps of this size, so that no heartbeat is missed.
 const GROWTH_STEP_BYTES: u64 = 1 << 30;
 
 /// Why the process exits.
@@ -139,6 +138,7 @@ fn serve(
     mut bytes: u64,
 ) -> Result<(), Error> {
     let (mut buffer, mut wanted) = (ReceiveBuffer::new(), bytes);
+    let mut heartbeats = Heartbeats::default();
     loop {
         match supervisor.order(&mut buffer)? {
             Some((SupervisorMessage::Stop, _)) => return Ok(()),
@@ -155,10 +155,9 @@ fn serve(
             }
             _ => {}
         }
-        supervisor.alive()?;
+        let heartbeat = heartbeats.send_if_due(supervisor)?;
         if bytes >= wanted {
-            let until = Instant::now() + runtime::until_tick(3 * HEARTBEAT_MS);
-            runtime::wait([supervisor.as_fd()], until).map_err(step("wait"))?;
+            runtime::wait([supervisor.as_fd()], heartbeat).map_err(step("wait"))?;
             continue;
         }
         let next = wanted.min(bytes + GROWTH_STEP_BYTES);

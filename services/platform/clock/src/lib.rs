@@ -14,8 +14,8 @@ mod sntp;
 mod sys;
 
 use protocol::channel::ReceiveBuffer;
-use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
-use runtime::{Given, Supervisor};
+use protocol::start::SupervisorMessage;
+use runtime::{Given, Heartbeats, Supervisor};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recvfrom, sendto};
 use serde::{Deserialize, Serialize};
@@ -96,14 +96,9 @@ struct Clock {
 impl Clock {
     fn serve(mut self, supervisor: &Supervisor) -> Result<(), Error> {
         let mut buffer = ReceiveBuffer::new();
-        let mut heartbeat = Instant::now();
+        let mut heartbeats = Heartbeats::default();
         loop {
-            let now = Instant::now();
-            if heartbeat <= now {
-                supervisor.alive()?;
-                heartbeat = now + Duration::from_millis(HEARTBEAT_MS);
-            }
-            self.wait(supervisor, heartbeat)?;
+            self.wait(supervisor, heartbeats.send_if_due(supervisor)?)?;
             while let Some((order, _)) = supervisor.order(&mut buffer)? {
                 if order == SupervisorMessage::Stop {
                     return Ok(());

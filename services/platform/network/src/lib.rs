@@ -22,9 +22,9 @@ use lease::{Action, Client, HeldAddress};
 use netlink_packet_route::AddressFamily;
 use packet::Lease;
 use protocol::channel::ReceiveBuffer;
-use protocol::start::{HEARTBEAT_MS, SupervisorMessage};
+use protocol::start::SupervisorMessage;
 use routes::{KernelEvent, NetworkLink, Routes};
-use runtime::{Given, Supervisor};
+use runtime::{Given, Heartbeats, Supervisor};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -115,24 +115,20 @@ struct Network {
 impl Network {
     fn serve(mut self, supervisor: &Supervisor) -> Result<(), Error> {
         let mut buffer = ReceiveBuffer::new();
-        let started = Instant::now();
-        let (mut heartbeat, mut is_ready) = (started, false);
+        let mut heartbeats = Heartbeats::default();
+        let mut ready_by = Some(Instant::now() + READY_TIMEOUT);
         self.routes.request_addresses().map_err(Error::Routes)?;
         loop {
-            let now = Instant::now();
-            if heartbeat <= now {
-                supervisor.alive()?;
-                heartbeat = now + Duration::from_millis(HEARTBEAT_MS);
-            }
-            if !is_ready && (self.has_address || now >= started + READY_TIMEOUT) {
-                is_ready = true;
+            let heartbeat = heartbeats.send_if_due(supervisor)?;
+            if ready_by.is_some_and(|at| self.has_address || at <= Instant::now()) {
+                ready_by = None;
                 supervisor.ready(if self.has_address {
                     ""
                 } else {
                     "no address yet"
                 })?;
             }
-            self.wait(supervisor, heartbeat)?;
+            self.wait(supervisor, ready_by.unwrap_or(heartbeat).min(heartbeat))?;
             while let Some((order, _)) = supervisor.order(&mut buffer)? {
                 if order == SupervisorMessage::Stop {
                     return Ok(());
@@ -151,12 +147,12 @@ impl Network {
         self.tick();
     }
 
-    fn wait(&self, supervisor: &Supervisor, heartbeat: Instant) -> Result<(), Error> {
+    fn wait(&self, supervisor: &Supervisor, until: Instant) -> Result<(), Error> {
         let descriptors = [supervisor.as_fd(), self.routes.as_fd(), self.dhcp.0.as_fd()];
         let due = self
             .active()
             .filter_map(|one| Some(one.client.as_ref()?.deadline()));
-        runtime::wait(descriptors, due.fold(heartbeat, Instant::min)).map_err(Error::Poll)
+        runtime::wait(descriptors, due.fold(until, Instant::min)).map_err(Error::Poll)
     }
 
     /// The interfaces with a connected cable.
