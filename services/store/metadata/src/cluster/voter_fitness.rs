@@ -93,8 +93,9 @@ impl Attempts {
             self.avoid(*learner, FAILURE_MEMORY);
         }
         // When a home's power returns, its first node must not replace a voter that still starts.
+        // Gossip must agree, because a new leader has not heard from all voters yet.
         let mut voters = members.voters.iter().flatten();
-        if voters.any(|voter| !members.reachable.contains(voter)) {
+        if voters.any(|voter| down.contains(voter) && !members.reachable.contains(voter)) {
             down.iter()
                 .for_each(|node| self.avoid(*node, FAILURE_MEMORY));
         }
@@ -169,6 +170,19 @@ mod tests {
         assert!(!is_candidate(&[3]));
         tokio::time::advance(FAILURE_MEMORY).await;
         assert!(is_candidate(&[3]));
+    }
+
+    #[test]
+    fn joining_node_does_not_wait_for_a_voter_that_is_up() {
+        let mut attempts = Attempts::default();
+        let members = Members {
+            voters: vec![[1, 2, 3].into()],
+            reachable: [1, 2].into(),
+            ..Members::default()
+        };
+        let mut rate = |down| attempts.rate(1, 0, &members, &BTreeMap::new(), &down);
+        assert!(rate([4].into()).unresponsive.contains(&4));
+        assert!(rate([].into()).unresponsive.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
