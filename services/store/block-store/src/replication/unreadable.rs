@@ -1,6 +1,7 @@
 //! Blocks that are damaged or missing here, and that no other node could deliver. Metadata finds
 //! their objects, and reports them to the operator.
 
+use super::transfers::QUERY_TIMEOUT;
 use super::{Replication, block_ref};
 use crate::disk::Disk;
 use crate::pins::LocalId;
@@ -10,8 +11,8 @@ use protocol::copies::{CopyAnswer, CopyCall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Timeout for asking another node whether it has the blocks.
-const QUERY_TIMEOUT: Duration = Duration::from_millis(400);
+/// The timeout of queries that `status` waits for, and of those to an unreachable node.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 /// How many blocks are asked for at a time, if each needs a call of its own.
 const RETRY_BATCH: usize = 64;
 
@@ -110,9 +111,9 @@ impl<D: Disk> Replication<D> {
             }
             tokio::task::yield_now().await;
         }
-        let elsewhere = self
-            .find_on_replicas(missing.iter().map(|block| block.id).collect())
-            .await;
+        // The caller fetches or restores the result, so a busy line must not pass for a loss.
+        let ids = missing.iter().map(|block| block.id).collect();
+        let elsewhere = self.find_on_replicas(ids, QUERY_TIMEOUT).await;
         missing.retain(|block| !elsewhere.contains(&block.id));
         Ok(missing)
     }
@@ -131,7 +132,8 @@ impl<D: Disk> Replication<D> {
         let (local, absent): (BTreeSet<_>, _) = ids
             .into_iter()
             .partition(|id| self.has_block(id) == Ok(true));
-        let (elsewhere, ()) = tokio::join!(self.find_on_replicas(absent), self.retry_records());
+        let elsewhere = self.find_on_replicas(absent, SHORT_TIMEOUT);
+        let (elsewhere, ()) = tokio::join!(elsewhere, self.retry_records());
         let mut unreadable = self.unreadable.borrow_mut();
         (unreadable.lengths).retain(|(id, _), _| !local.contains(id) && !elsewhere.contains(id));
         unreadable.to_vec()
@@ -150,7 +152,7 @@ impl<D: Disk> Replication<D> {
                 }
             }
         };
-        let _ = tokio::time::timeout(QUERY_TIMEOUT, retries).await;
+        let _ = tokio::time::timeout(SHORT_TIMEOUT, retries).await;
     }
 
     /// Returns whether a replica has the block.
@@ -165,12 +167,20 @@ impl<D: Disk> Replication<D> {
     }
 
     /// Returns the subset of `ids` (at most [`LIST_MAX`]) that another reachable replica has.
-    async fn find_on_replicas(&self, ids: BTreeSet<BlockId>) -> BTreeSet<BlockId> {
+    async fn find_on_replicas(
+        &self,
+        ids: BTreeSet<BlockId>,
+        timeout: Duration,
+    ) -> BTreeSet<BlockId> {
         let blocks_by_node = self.group_by_replica(&ids);
         let requests = blocks_by_node.into_iter().map(|(node, blocks)| async move {
             let mut present: BTreeSet<BlockId> = blocks.iter().copied().collect();
             let call = CopyCall::Lacking { blocks };
-            match self.call_peer(&node, call, QUERY_TIMEOUT).await {
+            let timeout = match self.transfer_queue(&node).is_unreachable.get() {
+                true => SHORT_TIMEOUT,
+                false => timeout,
+            };
+            match self.call_peer(&node, call, timeout).await {
                 Ok(CopyAnswer::Lacking { blocks, .. }) => {
                     present.retain(|id| !blocks.contains(id));
                     present

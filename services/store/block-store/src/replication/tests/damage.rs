@@ -37,6 +37,26 @@ fn damage_after_first_read_is_repaired_by_next_read() {
 }
 
 #[test]
+fn block_behind_a_busy_line_is_not_missing() {
+    run(async {
+        let cluster = Cluster::of(2).await;
+        cluster.set_placement(1, &[&[0]], None).await;
+        let bytes = test_bytes(1, 100_000);
+        let block = put_file(&cluster.client(0), &bytes).await.unwrap();
+        // The number of missing blocks, and the seconds that the search takes.
+        let search = async |delay_s| {
+            let (delay, start) = (Duration::from_secs(delay_s), Instant::now());
+            cluster.network.delays.borrow_mut().insert(name(0), delay);
+            let missing = cluster.replication(1).find_missing(vec![block]).await;
+            (missing.unwrap().len(), start.elapsed().as_secs())
+        };
+        assert_eq!(search(3).await, (0, 3));
+        assert_eq!(search(600).await, (1, 10));
+        assert_eq!(search(600).await, (1, 0), "a hung node delays one search");
+    });
+}
+
+#[test]
 fn unreadable_block_is_repaired_when_a_reader_reports_it() {
     run(async {
         let cluster = Cluster::of(3).await;
