@@ -3,8 +3,9 @@
 
 use super::{ReplicaSet, Replication};
 use crate::disk::Disk;
+use crate::pins::LocalId;
 use protocol::backlog::{Amount, HOLDER_SETS_MAX, OwedCopies, StoreBacklog};
-use protocol::block::{BlockError, BlockId};
+use protocol::block::{BlockError, BlockId, Epoch};
 use protocol::placement::{PARTITIONS, Placement};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -107,12 +108,17 @@ impl OtherReplicas {
 }
 
 impl<D: Disk> Replication<D> {
-    /// Records whether a node has a block, if copies of that block are pending.
-    pub(super) fn record_holder(&self, id: &BlockId, node: &str, has_block: bool) {
+    /// Records in which epoch a node has a block with pending copies, or that it lacks the block.
+    pub(super) fn record_holder(&self, id: &BlockId, node: &str, epoch: Option<Epoch>) {
+        if let Some(epoch) = epoch {
+            // The copy now counts as made, so the write must notice if a sweep removes it.
+            let mut pins = self.shared.pins.borrow_mut();
+            pins.add_confirmed(LocalId::ById(*id), epoch);
+        }
         let mut blocks = self.pending.blocks.borrow_mut();
         if let (Some(block), Some(placement)) = (blocks.get_mut(id), self.placement()) {
             let bit = node_bit(&placement, node);
-            block.holders = (block.holders & !bit) | if has_block { bit } else { 0 };
+            block.holders = (block.holders & !bit) | if epoch.is_some() { bit } else { 0 };
         }
     }
 

@@ -189,7 +189,7 @@ impl<D: Disk> Chain<'_, D> {
                 .await;
         };
         if let Some(epoch) = self.run_hop(forwarder, node).await {
-            replication.record_kept(name, block, *lane, epoch);
+            replication.record_kept(name, &block.id, *lane, epoch);
             return Ok(epoch);
         }
         let queue = self.commit.queue(forwarder);

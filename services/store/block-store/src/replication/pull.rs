@@ -65,7 +65,7 @@ impl<D: Disk> Replication<D> {
                 CopyAnswer::Fetching => {}
                 CopyAnswer::Kept(epoch) => {
                     queue.last_accepted.set(Some(Instant::now()));
-                    self.record_holder(&block.id, node, true);
+                    self.record_holder(&block.id, node, Some(epoch));
                     return Ok(epoch);
                 }
                 _ => return Err(unexpected_response()),

@@ -112,9 +112,9 @@ impl<D: Disk> Replication<D> {
             absent: Vec::new(),
         };
         if !to_query.is_empty() {
-            let (missing, _) = self.query_missing(node, to_query.clone()).await.ok()?;
+            let (missing, epoch) = self.query_missing(node, to_query.clone()).await.ok()?;
             for id in &to_query {
-                self.record_holder(id, node, !missing.contains(id));
+                self.record_holder(id, node, (!missing.contains(id)).then_some(epoch));
             }
             view.present = to_query.into_iter().collect();
             view.present.retain(|id| !missing.contains(id));

@@ -234,20 +234,16 @@ impl<D: Disk> Replication<D> {
         if lane != Lane::Repair {
             samples.into_iter().for_each(Sample::finish);
         }
-        self.record_kept(node, block, lane, epoch);
+        self.record_kept(node, &block.id, lane, epoch);
         Ok(epoch)
     }
 
-    /// Records that a node has stored a block. A copy that the write's witness does not name stays
-    /// pending, until it is compared after the write.
-    pub(super) fn record_kept(&self, node: &str, block: &BlockRef, lane: Lane, epoch: Epoch) {
+    /// Records that a node has stored a block.
+    pub(super) fn record_kept(&self, node: &str, id: &BlockId, lane: Lane, epoch: Epoch) {
         let (queue, now) = (self.transfer_queue(node), Some(Instant::now()));
         queue.lanes.get(lane).last_progress.set(now);
         queue.last_accepted.set(now);
-        let pins = &self.shared.pins;
-        if pins.borrow_mut().add_confirmed(block.into(), epoch) {
-            self.record_holder(&block.id, node, true);
-        }
+        self.record_holder(id, node, Some(epoch));
     }
 
     /// Records that a node has received bytes from this one.

@@ -88,31 +88,32 @@ fn confirmation_before_a_sweep_has_an_earlier_epoch() {
 }
 
 #[test]
-fn late_copy_is_in_the_witness_or_stays_pending() {
-    for is_copied_first in [true, false] {
+fn write_notices_the_sweep_of_a_copy_that_came_after_the_quorum() {
+    for is_from_audit in [false, true] {
         run(async {
             let cluster = Cluster::of(3).await;
             cluster.set_placement(1, THREE, None).await;
             let delay = Duration::from_millis(500);
             cluster.network.delays.borrow_mut().insert(name(2), delay);
-            let (client, metadata) = (cluster.client(0), cluster.metadata(0));
-            let block = put_small(&client, &test_bytes(1, 9_000)).await.unwrap();
-            let pending = || {
-                let backlog = cluster.replication(0).backlog().unwrap();
-                backlog.by_node[2].amount.blocks
-            };
-            assert_eq!((cluster.holders(&block), pending()), (vec![0, 1], 1));
-            if is_copied_first {
-                tokio::time::sleep(2 * delay).await;
+            if is_from_audit {
+                cluster.cut(0, 2);
             }
-            let witness = confirm(&metadata, &[block], None).await.unwrap();
+            let (client, writer) = (cluster.client(0), cluster.replication(0));
+            let block = put_small(&client, &test_bytes(1, 9_000)).await.unwrap();
+            let pending = || writer.backlog().unwrap().by_node[2].amount.blocks;
+            assert_eq!((cluster.holders(&block), pending()), (vec![0, 1], 1));
             tokio::time::sleep(2 * delay).await;
+            if is_from_audit {
+                cluster.heal();
+                tokio::time::sleep(Duration::from_secs(20)).await;
+                writer.audit().await.unwrap();
+            }
+            assert_eq!(pending(), 0);
             let sweep = cluster.metadata(2);
             let (_, since) = condemn_one(&sweep, &block).await;
             assert_eq!(delete(&sweep, &[block]).await, [block]);
-            let is_refused = number_at(&witness, since).is_some_and(|at| at < since.number);
-            let expected = (is_copied_first, u64::from(!is_copied_first));
-            assert_eq!((is_refused, pending()), expected);
+            let witness = confirm(&cluster.metadata(0), &[block], None).await.unwrap();
+            assert!(number_at(&witness, since).is_some_and(|number| number < since.number));
         });
     }
 }
