@@ -35,7 +35,7 @@ def pytest_runtest_makereport(item, call):
     outcome = yield
     report = outcome.get_result()
     if report.failed:
-        # The test's own nodes come first. Those that still run may belong to another test's fixture.
+        # The test's own nodes come first. Those that still run may belong to other tests.
         if Home.last_output:
             report.sections.append(("log of a node that has ended", Home.last_output))
         for home in Home.running:
