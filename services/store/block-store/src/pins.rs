@@ -13,7 +13,7 @@
 //! Losing a mark is always safe: the block stays until the next sweep.
 
 use protocol::block::{BlockId, BlockLocation, BlockRef, Epoch};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 
 /// The maximum number of blocks that one connection can pin.
 pub(crate) const PINS_MAX: usize = 1 << 17;
@@ -66,6 +66,8 @@ pub(crate) struct Pins {
     /// In a cluster, the epochs in which a quorum confirmed each pinned block, after the version of
     /// the placement that defined this quorum.
     confirmed: HashMap<LocalId, (u64, Vec<Epoch>)>,
+    /// The pinned blocks whose epochs metadata has asked for. Their write is being committed.
+    witnessed: HashSet<LocalId>,
     /// The pinned blocks that only other nodes store, because this one is full.
     delegated: BTreeSet<LocalId>,
     marks: HashMap<LocalId, Mark>,
@@ -134,6 +136,7 @@ impl Pins {
             if *total == 0 {
                 self.pinned.remove(&local_id);
                 self.confirmed.remove(&local_id);
+                self.witnessed.remove(&local_id);
                 self.delegated.remove(&local_id);
             }
         }
@@ -179,17 +182,22 @@ impl Pins {
         }
     }
 
-    /// Adds the epoch of a copy that has arrived after the quorum.
-    pub(crate) fn add_confirmed(&mut self, local_id: LocalId, epoch: Epoch) {
+    /// Adds the epoch of a copy that has arrived after the quorum. Returns false if that is too
+    /// late for the witness, so that the write would not notice a sweep of the copy.
+    pub(crate) fn add_confirmed(&mut self, local_id: LocalId, epoch: Epoch) -> bool {
         if let Some((_, epochs)) = self.confirmed.get_mut(&local_id)
             && epochs.iter().all(|known| known.store != epoch.store)
         {
             epochs.push(epoch);
         }
+        !self.witnessed.contains(&local_id)
     }
 
-    /// See [`Pins::set_confirmed`].
-    pub(crate) fn confirmed(&self, local_id: LocalId) -> Option<(u64, &[Epoch])> {
+    /// Returns the values of [`Pins::set_confirmed`] for the witness of a write.
+    pub(crate) fn witness(&mut self, local_id: LocalId) -> Option<(u64, &[Epoch])> {
+        if self.is_pinned(local_id) {
+            self.witnessed.insert(local_id);
+        }
         let (version, epochs) = self.confirmed.get(&local_id)?;
         Some((*version, epochs))
     }
@@ -279,14 +287,14 @@ mod tests {
             }]
         };
         pins.set_confirmed(file(1), 7, epochs());
-        assert_eq!(pins.confirmed(file(1)), None, "it is not pinned");
+        assert_eq!(pins.witness(file(1)), None, "it is not pinned");
         pins.pin(writer, file(1));
         pins.pin(other, file(1));
         pins.set_confirmed(file(1), 7, epochs());
         pins.end_session(writer);
-        assert_eq!(pins.confirmed(file(1)), Some((7, &epochs()[..])));
+        assert_eq!(pins.witness(file(1)), Some((7, &epochs()[..])));
         pins.unpin(other, file(1));
-        assert_eq!(pins.confirmed(file(1)), None);
+        assert_eq!(pins.witness(file(1)), None);
     }
 
     #[test]

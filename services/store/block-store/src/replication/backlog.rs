@@ -20,6 +20,9 @@ pub(super) type NodeSet = u64;
 pub(super) struct PendingBlock {
     /// The nodes that have it.
     pub(super) holders: NodeSet,
+    /// The nodes that received it while its write was being committed. Nothing waits for them, but
+    /// a sweep may have removed their copies, so they become holders only by a later comparison.
+    unverified: NodeSet,
     /// The block's length in bytes; 0 for a marker from before startup that has not been compared
     /// yet.
     length: u32,
@@ -33,6 +36,7 @@ impl PendingBlock {
         let written_s = u32::try_from(uptime.as_secs() + 1).unwrap_or(u32::MAX);
         Self {
             holders,
+            unverified: 0,
             length,
             written_s,
         }
@@ -110,15 +114,17 @@ impl OtherReplicas {
 impl<D: Disk> Replication<D> {
     /// Records in which epoch a node has a block with pending copies, or that it lacks the block.
     pub(super) fn record_holder(&self, id: &BlockId, node: &str, epoch: Option<Epoch>) {
-        if let Some(epoch) = epoch {
-            // The copy now counts as made, so the write must notice if a sweep removes it.
-            let mut pins = self.shared.pins.borrow_mut();
-            pins.add_confirmed(LocalId::ById(*id), epoch);
-        }
+        let mut pins = self.shared.pins.borrow_mut();
+        let is_protected = epoch.map(|epoch| pins.add_confirmed(LocalId::ById(*id), epoch));
         let mut blocks = self.pending.blocks.borrow_mut();
         if let (Some(block), Some(placement)) = (blocks.get_mut(id), self.placement()) {
             let bit = node_bit(&placement, node);
-            block.holders = (block.holders & !bit) | if epoch.is_some() { bit } else { 0 };
+            block.unverified &= !bit;
+            match is_protected {
+                Some(true) => block.holders |= bit,
+                Some(false) => block.unverified |= bit,
+                None => block.holders &= !bit,
+            }
         }
     }
 
@@ -146,15 +152,17 @@ impl<D: Disk> Replication<D> {
         };
         for block in self.pending.blocks.borrow_mut().values_mut() {
             block.holders = translate(block.holders);
+            block.unverified = translate(block.unverified);
         }
         self.pending.summaries.borrow_mut().renumber(translate);
     }
 
-    /// Calls `visit` with the partition, holders and total of each pending block, and of each group
-    /// in a summary.
-    pub(super) fn visit_pending(&self, mut visit: impl FnMut(u8, Option<NodeSet>, Total)) {
+    /// Calls `visit` with the partition, holders, unverified copies and total of each pending
+    /// block, and of each group in a summary.
+    pub(super) fn visit_pending(&self, mut visit: impl FnMut(u8, Option<NodeSet>, NodeSet, Total)) {
         for (id, block) in self.pending.blocks.borrow().iter() {
-            visit(id.partition(), block.known_holders(), block.total());
+            let holders = block.known_holders();
+            visit(id.partition(), holders, block.unverified, block.total());
         }
         for (partition, holders, total) in self.pending.summaries.borrow().groups() {
             // A summary still counts the blocks that were deleted since.
@@ -164,7 +172,7 @@ impl<D: Disk> Replication<D> {
                 .sum(partition)
                 .map_or(u64::MAX, |(files, _)| files);
             if stored > 0 {
-                visit(partition, holders, total.limited_to(stored));
+                visit(partition, holders, 0, total.limited_to(stored));
             }
         }
     }
@@ -188,7 +196,7 @@ impl<D: Disk> Replication<D> {
         let mut by_node = vec![OwedCopies::default(); placement.nodes.len()];
         let mut by_holders: BTreeMap<u64, Amount> = BTreeMap::new();
         let uptime = self.pending.start_time.elapsed();
-        self.visit_pending(|partition, holders, total| {
+        self.visit_pending(|partition, holders, unverified, total| {
             let missing = others.missing(partition, holders);
             if missing == 0 {
                 return;
@@ -203,7 +211,7 @@ impl<D: Disk> Replication<D> {
             let amount = total.amount(uptime);
             by_holders.entry(holders).or_default().add(amount);
             for (node, pending) in (0..).zip(&mut by_node) {
-                if contains(missing, node) {
+                if contains(missing & !unverified, node) {
                     add_copy(pending, partition.into(), amount);
                 }
             }

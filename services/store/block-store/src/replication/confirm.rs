@@ -49,7 +49,7 @@ impl<D: Disk> Replication<D> {
         let mut confirmed_epochs = Vec::new();
         let (mut unconfirmed, mut has_moved) = (Vec::new(), false);
         for block in blocks {
-            match self.shared.pins.borrow().confirmed(LocalId::from(&block)) {
+            match self.shared.pins.borrow_mut().witness(LocalId::from(&block)) {
                 // A move does not copy a block that no shard refers to yet.
                 Some((version, _)) if version != placement.version => {
                     has_moved = true;

@@ -233,7 +233,7 @@ impl<D: Disk> Replication<D> {
             return false;
         };
         let (others, mut wanted) = (OtherReplicas::new(&placement), 0);
-        self.visit_pending(|partition, holders, _| wanted |= others.missing(partition, holders));
+        self.visit_pending(|partition, holders, _, _| wanted |= others.missing(partition, holders));
         self.probe_unreachable(&placement, wanted).await;
         // If the placement has changed meanwhile, this round may defer the wrong blocks. It
         // completes none by mistake.

@@ -118,6 +118,38 @@ fn write_notices_the_sweep_of_a_copy_that_came_after_the_quorum() {
     }
 }
 
+#[test]
+fn copy_that_arrives_during_the_commit_counts_after_a_comparison() {
+    for is_swept in [false, true] {
+        run(async {
+            let cluster = Cluster::of(3).await;
+            cluster.set_placement(1, THREE, None).await;
+            let delay = Duration::from_millis(500);
+            cluster.network.delays.borrow_mut().insert(name(2), delay);
+            let (client, writer) = (cluster.client(0), cluster.replication(0));
+            let block = put_small(&client, &test_bytes(1, 9_000)).await.unwrap();
+            let witness = confirm(&cluster.metadata(0), &[block], None).await.unwrap();
+            tokio::time::sleep(2 * delay).await;
+            assert_eq!((witness.len(), cluster.holders(&block).len()), (2, 3));
+            let backlog = writer.backlog().unwrap();
+            assert!(matches!(backlog.by_holders[..], [(0b011, _)]));
+            assert_eq!(backlog.by_node[2].stalled_ms, 0, "nothing waits for it");
+            if is_swept {
+                let sweep = cluster.metadata(2);
+                condemn_one(&sweep, &block).await;
+                assert_eq!(delete(&sweep, &[block]).await, [block]);
+            }
+            drop(client);
+            tokio::time::sleep(delay).await;
+            writer.copy_pending().await;
+            // A tombstone delays the repair.
+            let backlog = writer.backlog().unwrap();
+            let pending = (backlog.by_holders.len(), backlog.by_node[2].amount.blocks);
+            assert_eq!(pending, (is_swept.into(), is_swept.into()));
+        });
+    }
+}
+
 /// The files whose names record the store's incarnation. Restoring a disk brings back old ones.
 fn incarnations(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     files_below(&cluster.directories[node].path().join("lives"))
