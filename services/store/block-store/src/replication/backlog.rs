@@ -112,7 +112,7 @@ impl OtherReplicas {
 }
 
 impl<D: Disk> Replication<D> {
-    /// Records in which epoch a node has a block with pending copies, or that it lacks the block.
+    /// Records the epoch in which a node has a block, or `None` if the block is missing there.
     pub(super) fn record_holder(&self, id: &BlockId, node: &str, epoch: Option<Epoch>) {
         let mut pins = self.shared.pins.borrow_mut();
         let is_protected = epoch.map(|epoch| pins.add_confirmed(LocalId::ById(*id), epoch));
