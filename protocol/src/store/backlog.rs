@@ -37,8 +37,9 @@ impl Amount {
 pub struct StoreBacklog {
     /// One entry for each node of the store's placement.
     pub by_node: Vec<OwedCopies>,
-    /// The same blocks, grouped by the other nodes that have them: bit N stands for entry N of
-    /// `by_node`.
+    /// The blocks with pending replications, grouped by the other nodes that are known to have
+    /// them: bit N stands for entry N of `by_node`. It includes blocks whose copies only await
+    /// verification, which `by_node` omits.
     pub by_holders: Vec<(u64, Amount)>,
     /// Additional blocks with pending replications, whose holders are unknown.
     pub unchecked_blocks: u64,
