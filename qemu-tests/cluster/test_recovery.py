@@ -165,8 +165,12 @@ def test_one_command_reconnects_nodes_that_have_all_moved():
             wait_until(lambda: set(states(home).values()) == {"alive"}, TIMEOUT, f"{home.name} reaches all")
             check_objects(home, ["home"])
 
-        # The roster has the new addresses, so the next start needs no command.
+        # Once the nodes have stored the new addresses, the next start needs no command. Loopback
+        # addresses are stored only in the roster, which each node updates in the background.
         wait_until_done(cluster[0])
+        for home, address in itertools.product(cluster, addresses):
+            roster = home.data / "roster"
+            wait_until(lambda: address.encode() in roster.read_bytes(), TIMEOUT, f"{home.name} stores {address}")
         for home in cluster:
             home.kill_tree()
         cluster[1].run(await_ready=False)
