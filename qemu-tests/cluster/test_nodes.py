@@ -182,6 +182,18 @@ def test_membership_survives_a_kill_and_a_damaged_roster():
         assert home.invitation()
 
 
+def test_members_with_a_damaged_roster_and_a_new_address_rejoin():
+    with Cluster.of(3) as cluster:
+        for number in (0, 2):
+            home = cluster[number]
+            assert home.stop() == 0
+            roster = home.data / "roster"
+            roster.write_bytes(b"\xff" * roster.stat().st_size)
+            home.arguments[home.arguments.index("--mesh") + 1] = cluster.mesh()
+            cluster.restart(number).put(home.name, b"written")
+            assert cluster[1].get(home.name) == b"written"
+
+
 def test_damaged_seed_is_not_replaced():
     with Home.start() as home:
         assert home.stop() == 0

@@ -186,18 +186,25 @@ impl Cluster {
     }
 
     async fn maintain(&self, known: &watch::Sender<Option<Roster>>) {
+        let has_replica = matches!(self.applied(), Ok(Some(_)));
+        let stored = loop {
+            match self.stored_roster().await {
+                Ok(stored) if self.is_founder || has_replica || stored.is_some() => break stored,
+                // Membership is down, or this node is not admitted yet and has no other node to ask.
+                _ => self.wait_for_change().await,
+            }
+        };
+        self.publish(known, stored);
+        // If membership has lost its roster, no change can commit until it has one again.
+        tokio::join!(self.register(), self.forward_rosters(known));
+    }
+
+    /// Tries to update this node's entry until it succeeds.
+    async fn register(&self) {
         let mut last_error = None;
         loop {
-            match self.stored_roster().await {
-                Ok(stored) if self.is_founder || stored.is_some() => self.publish(known, stored),
-                // Membership is down, or this node is not admitted yet and has no other node to ask.
-                _ => {
-                    self.wait_for_change().await;
-                    continue;
-                }
-            }
             match self.update_own_entry().await {
-                Ok(true) => break,
+                Ok(true) => return,
                 // A joining node waits here until it has its replica.
                 Ok(false) => {}
                 Err(error) if last_error.as_ref() == Some(&error) => {}
@@ -206,8 +213,12 @@ impl Cluster {
                     last_error = Some(error);
                 }
             }
-            self.wait_for_change().await;
+            self.proposer.tick(POLL_INTERVAL).await;
         }
+    }
+
+    /// Publishes each new roster, and sends it to membership.
+    async fn forward_rosters(&self, known: &watch::Sender<Option<Roster>>) {
         let mut sent: Option<(Client<Membership>, u64)> = None;
         loop {
             match self.newest().await {
