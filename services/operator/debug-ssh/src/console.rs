@@ -22,6 +22,8 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 pub(crate) struct Console {
     requests: mpsc::Sender<Request>,
     tunnels: mpsc::Sender<Tunnel>,
+    /// Each running command holds one.
+    permits: Arc<Semaphore>,
 }
 
 struct Request {
@@ -42,7 +44,7 @@ impl Console {
     pub(crate) fn new(bus: Bus) -> Self {
         let (requests, mut received) = mpsc::channel::<Request>(REQUESTS_MAX);
         let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
-        let bus = Rc::new(bus);
+        let (bus, free_permits) = (Rc::new(bus), permits.clone());
         let ((tunnels, mut opened), tunnel_bus) = (mpsc::channel::<Tunnel>(1), bus.clone());
         tokio::task::spawn_local(async move {
             while let Some(tunnel) = opened.recv().await {
@@ -51,7 +53,7 @@ impl Console {
         });
         tokio::task::spawn_local(async move {
             while let Some(Request { command, answer }) = received.recv().await {
-                let permit = permits.clone().acquire_owned().await;
+                let permit = free_permits.clone().acquire_owned().await;
                 let bus = bus.clone();
                 tokio::task::spawn_local(async move {
                     let _permit = permit;
@@ -73,7 +75,16 @@ impl Console {
                 });
             }
         });
-        Self { requests, tunnels }
+        Self {
+            requests,
+            tunnels,
+            permits,
+        }
+    }
+
+    /// Waits until the running commands have ended.
+    pub(crate) async fn wait_until_idle(&self) {
+        let _ = self.permits.acquire_many(REQUESTS_MAX as u32).await;
     }
 
     /// Runs a command, and returns the chunks of its response; the last one has `more == false`.
@@ -161,5 +172,34 @@ pub(crate) fn failure(why: impl std::fmt::Display) -> Outcome {
         status: 1,
         text: format!("trousseau: {why}\n"),
         more: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::Channel;
+    use protocol::roles::Role;
+    use std::time::Duration;
+    use tokio::time::{sleep, timeout};
+
+    #[test]
+    fn is_not_idle_while_a_command_awaits_its_response() {
+        crate::tests::run(async {
+            let (bus, _silent) = Channel::pair().unwrap();
+            let console = Console::new(Bus::new(bus).unwrap());
+            let command = OperatorCommand {
+                words: vec!["status".into()],
+                json: false,
+                input: None,
+                role: Role::Admin,
+            };
+            let response = console.ask(command).await;
+            let moment = Duration::from_millis(10);
+            sleep(moment).await;
+            assert!(timeout(moment, console.wait_until_idle()).await.is_err());
+            drop(response);
+            console.wait_until_idle().await;
+        });
     }
 }

@@ -45,9 +45,16 @@ use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 /// The service's manifest, as TOML.
 pub const MANIFEST: &str = include_str!("../manifest.toml");
+
+/// How long a stop waits for running commands. The supervisor kills the process after 5 s.
+const COMMANDS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for their responses to reach the clients.
+const DELIVERY_TIME: Duration = Duration::from_secs(1);
 
 /// Why debug-ssh exits.
 #[derive(Debug, thiserror::Error)]
@@ -109,12 +116,14 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
         runtime::info!("host key {fingerprint}, {keys}");
         supervisor.ready(fingerprint)?;
         tokio::select! {
+            // After a stop, new connections must wait for the next process, which has the new keys.
+            biased;
             ended = runtime::supervise(&supervisor, || true) => ended.map_err(Error::Runtime),
-            ended = server::serve(listener, config, server) => ended.map_err(Error::Listener),
+            ended = server::serve(listener, config, server.clone()) => ended.map_err(Error::Listener),
         }?;
-        // Waits briefly, because a session may have requested this shutdown, and may still be
-        // waiting for its response.
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        // A session may have requested this shutdown, and may still be waiting for its response.
+        let _ = timeout(COMMANDS_TIMEOUT, server.console.wait_until_idle()).await;
+        sleep(DELIVERY_TIME).await;
         Ok(())
     })
 }
