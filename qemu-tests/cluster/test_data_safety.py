@@ -194,6 +194,8 @@ def test_single_node_reports_damaged_and_missing_objects():
                 assert all(name in text for name in (r'"home/large\n"', '"home/missing"', '"home/packed"')), text
 
         wait_until_passes(assert_named)
+        with home.paused("block-store"):
+            assert damaged_objects(home.run_json("status")) == expected, "a late block-store hides no damage"
         home.put("packed", bytes_of(20_000, 5))
         home.s3.delete_object(Bucket="home", Key="missing")
         assert damaged_objects(home.run_json("status")) == ["home/large\n"]

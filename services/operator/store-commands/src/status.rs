@@ -469,14 +469,18 @@ fn damaged_objects(damage: &Damage) -> Value {
     objects.collect()
 }
 
-/// Like [`read_safety`]. If all nodes respond but a shard is missing its leader or a voter,
-/// leadership may just be moving, so the state is read again a moment later.
+/// Like [`read_safety`]. If all nodes respond, but a shard is missing its leader or a voter, or a
+/// block-store is late, the state is read again a moment later. Leadership may just be moving, and
+/// the store may just be busy.
 async fn settled_safety(console: &ReadOnlyConsole) -> Result<Safety, CommandError> {
     let first = read_safety(console).await?;
     let mut shards = first.health.shards.iter();
     let all_shards_healthy =
         shards.all(|one| one.leader.is_some() && one.current.len() >= one.voters.len());
-    if all_shards_healthy || first.health.nodes.iter().any(|node| node.silent.is_some()) {
+    let mut nodes = first.health.nodes.iter();
+    let mut reports = nodes.clone().filter_map(|node| node.said.as_ref());
+    let is_settled = all_shards_healthy && reports.all(|report| report.usage.is_ok());
+    if is_settled || nodes.any(|node| node.silent.is_some()) {
         return Ok(first);
     }
     tokio::time::sleep(HANDOVER_DELAY).await;

@@ -112,6 +112,27 @@ fn status_of_a_cluster_begins_with_risk_and_advice() {
 }
 
 #[test]
+fn status_reports_a_block_store_only_if_it_is_late_twice() {
+    run(async {
+        let mock = MockNode::new();
+        let console = console(&mock);
+        add_two_nodes(&mock);
+        let healthy = cluster(&["lille", "nantes", "brest"]);
+        let mut late = healthy.clone();
+        late.nodes[1].said.as_mut().unwrap().usage = Err("no answer".into());
+        mock.health.replace(Some(late));
+        let finding = "n2 answers, but its block-store does not";
+        assert!(text(&console, &["status"]).await.contains(finding));
+        let recover = async {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            mock.health.replace(Some(healthy));
+        };
+        let ((), shown) = tokio::join!(recover, text(&console, &["status"]));
+        assert!(!shown.contains(finding), "{shown}");
+    });
+}
+
+#[test]
 fn status_without_metadata_shows_this_node() {
     run(async {
         let mock = MockNode::new();

@@ -71,9 +71,12 @@ impl DamageSearch {
         }
     }
 
-    /// Returns the current damage, waiting only briefly for a new search.
+    /// Returns the current damage, waiting only briefly for a new search. If the block-store does
+    /// not respond, the known damage is still reported.
     pub(crate) async fn current(&self) -> Damage {
-        let blocks = self.unreadable().await.unwrap_or_default();
+        let Some(blocks) = self.unreadable().await else {
+            return self.found.borrow().clone();
+        };
         if blocks.is_empty() {
             return Damage::default();
         }
