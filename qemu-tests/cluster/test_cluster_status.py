@@ -150,7 +150,12 @@ def test_writes_raise_no_alarm_and_node_loss_advice_works(pause):
         print(f"{polls} status polls during {sum(writers.done)} writes")
         cluster[2].kill_tree()
         first, missing = cluster[0], "n2 in zone z2 does not answer"
-        revoke, *alternatives = advice(wait_for_finding(first, missing), missing)[0].split("; then ")
+        # A revocation is advised only while shard 0 has a leader.
+        wait_for_finding(first, missing)
+        steps = wait_until(
+            lambda: [do for do in advice(cluster_status(first), missing) if "node revoke" in do], 30, "status advises"
+        )
+        revoke, *alternatives = steps[0].split("; then ")
         follow_advice(first, revoke)
         # No other node can take its place.
         follow_advice(first, alternatives[-1].split(" Or ")[1])

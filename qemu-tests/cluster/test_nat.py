@@ -12,7 +12,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from clients import environment
 from cluster import Writers
-from home import wait_until
+from home import wait_until, wait_until_passes
 from internet import Internet
 from nat import MESH_PORT, NatCluster, NatHome, paths
 from router import Router
@@ -40,6 +40,19 @@ def wait_for_paths(home, **expected):
 def only_relay(home):
     findings = home.run_json("findings")["findings"]
     return next((item["what"] for item in findings if item["subject"] == "only relay"), None)
+
+
+def assert_depends_on_lille(home):
+    output = home.trousseau("status").stdout
+    assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
+    assert "lille" in home.cluster_status()["losses"]["service"]
+
+
+def members_with_paths(home):
+    """A busy node omits the paths."""
+    members = home.run_json("members")
+    assert all(item["path"] for item in members[1:]), members
+    return members
 
 
 def connections_to(address, *homes):
@@ -80,16 +93,14 @@ def test_homes_behind_routers_form_a_cluster_by_invitations(internet):
         wait_for_paths(lille, nantes="reverse", brest="reverse")
         wait_for_paths(nantes, lille="direct", brest="relayed by lille")
         wait_for_paths(brest, lille="direct", nantes="relayed by lille")
-        [_, first, second] = brest.run_json("members")
+        [_, first, second] = wait_until_passes(lambda: members_with_paths(brest))
         assert first["address"] == "9.9.0.7:3901" and first["round_trip_ms"] > 0 and second["round_trip_ms"] > 0
         cluster.apply_layout(3)
         exchange_objects(*cluster)
         cluster.wait_until_replicas_match()
         for home in cluster:
             wait_until(lambda: only_relay(home), TIMEOUT, "the only relay is reported")
-            output = home.trousseau("status").stdout
-            assert "Zone lille is the only way between" in output and "Any one zone may be lost" not in output
-            assert "lille" in home.cluster_status()["losses"]["service"]
+            wait_until_passes(lambda: assert_depends_on_lille(home))
             assert not home.alarms()
 
         # After a restart without options, a node still knows the router's address.
@@ -151,7 +162,7 @@ def test_mapped_port_and_lan_addresses_are_used(internet):
         cluster.join(closed_home, "nantes", "attic")
         cellar = cluster.join(closed_home, "nantes", "cellar")
         wait_for_paths(cellar, lille="direct", attic="direct")
-        assert [item["address"] for item in cellar.run_json("members")] == [
+        assert [item["address"] for item in wait_until_passes(lambda: members_with_paths(cellar))] == [
             "192.168.1.21:3901", "9.9.0.7:3901", "192.168.1.20:3901",
         ]
 

@@ -67,7 +67,9 @@ def test_loss_of_the_only_public_node_is_predicted_and_reported(tmp_path):
         first.run(await_ready=False)
         wait_until(lambda: first.trousseau("status").returncode == 0, 120, first.log)
         wait_for_kinds(first, "offline", ["s3", "sites", "sites", "application", *ONLY_ON_N1[1:]])
-        assert alerts(first) == ["domain", *ONLY_ON_N1[1:]], "the loss of the quorum resolves no alert"
+        wait_until(
+            lambda: alerts(first) == ["domain", *ONLY_ON_N1[1:]], 60, "the loss of the quorum resolves no alert"
+        )
 
         cluster.restart(1)
         wait_for_kinds(first, "offline", [])

@@ -148,8 +148,12 @@ def test_drained_node_leads_no_shard_and_still_serves(cluster):
             lambda: {hosting_node(cluster)} - {None, index}, MOVE_TIMEOUT, "the service runs on another node"
         ).pop()
     assert counter.peak == 1
-    shown = {item["name"]: item["draining"] for item in cluster[new_host].run_json("members")}
-    assert shown == {home.name: home is drained for home in cluster}
+    expected = {home.name: home is drained for home in cluster}
+    wait_until(
+        lambda: {item["name"]: item["draining"] for item in cluster[new_host].run_json("members")} == expected,
+        30,
+        "the drain is shown",
+    )
     wait_until(lambda: led_shards(drained) == 0, 90, "other nodes lead its shards")
     drained.put("while drained", b"x")
     assert cluster[new_host].get("while drained") == b"x"

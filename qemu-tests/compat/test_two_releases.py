@@ -20,7 +20,7 @@ import pytest
 from cluster import Writers
 from guests import HTTPD, counter_in, image, install
 from history import FAILED
-from home import Home, program, wait_until, wait_until_passes
+from home import Home, program, wait_until
 from homes import Homes
 from mixed_cluster import RECOVERY_TIMEOUT, MixedCluster
 from replicated import append_and_sync, owner, shell_image
@@ -288,8 +288,7 @@ def test_monitor_reads_through_a_leader_of_0_3(old_program, tmp_path):
         wait_until(lambda: alert in subjects(old) & subjects(new), 60, "both nodes raise the alert")
         old.run_json("backup", "--server", "box")
         wait_until(lambda: alert not in subjects(new), 60, "the new node reads the time of the backup")
-        shards = wait_until_passes(lambda: new.run_json("status")["cluster"]["shards"])
-        assert any(shard["leader"] == old.name for shard in shards)
+        wait_until(lambda: any(one["leader"] == old.name for one in new.cluster_status()["shards"]), 60, "0.3 leads")
 
 
 @pytest.mark.long

@@ -204,8 +204,10 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         home.put("new", bytes_of(100_000, "new"))
         home.s3.create_bucket(Bucket="single")
         home.s3.put_object(Bucket="single", Key="only", Body=bytes_of(100_000))
+        store = home.pid("block-store")
         disk.unmount()
         wait_for_state(home, disk, "missing")
+        wait_until(lambda: home.pid("block-store") != store, TIMEOUT, "the block-store restarts without the disk")
         for _ in range(2):  # the second time, the store knows of the loss
             unsaved = home.trousseau("backup", tmp_path / "other", "--bucket", "single")
             assert unsaved.returncode == 1 and re.search(r"block \w{64}: it is missing", unsaved.stderr), unsaved.stderr

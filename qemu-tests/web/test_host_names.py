@@ -5,6 +5,7 @@ import os
 import subprocess
 
 import pytest
+from botocore.exceptions import ClientError
 
 from guests import HTTPD, image, install, probe_in
 from home import Home, program, wait_until
@@ -163,6 +164,14 @@ class Sites(MixedCluster):
         return Home(built=self.builds[len(self.homes)], web_domains=["example.org"])
 
 
+def is_refused(home, bucket):
+    try:
+        home.put("programs/probe", bucket=bucket)
+    except ClientError:
+        return True
+    return False
+
+
 def test_names_and_passwords_through_an_upgrade_and_an_outage(application, pages):
     with Sites.of(3, builds=[program(), program(), released_program(RELEASE_0_3)]) as cluster:
         first, second, old = cluster
@@ -179,6 +188,8 @@ def test_names_and_passwords_through_an_upgrade_and_an_outage(application, pages
         cluster.wait_until_each_reports(state="alive", version=first.run_json("members")[0]["version"])
         old.wait_for_status("editor hides the site wiki")
         assert "application editor on n2" in install(first, "other", application, "--site", "wiki", fails=True)
+        # Metadata learns of the upgrade up to a second after `status` shows it.
+        wait_until(lambda: is_refused(first, "functions-gone"), 60, "the bucket's leader knows of the upgrade")
         with refused("QuotaExceeded"):
             first.put("programs/new", bucket="functions-gone")
         with protected(first, "wiki"):
