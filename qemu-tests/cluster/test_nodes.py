@@ -194,6 +194,25 @@ def test_members_with_a_damaged_roster_and_a_new_address_rejoin():
             assert cluster[1].get(home.name) == b"written"
 
 
+def test_member_does_not_replace_its_missing_identity_or_master_keys():
+    with Cluster.of(2) as cluster:
+        first, member = cluster
+        first.put("secret", b"text", ServerSideEncryption="AES256")
+        assert member.stop() == 0
+        keys = "metadata/encryption-keys"
+        for name, message, content in [
+            ("node", "founder=no", "name=n1\nzone=z1\nfounder=no\n"),
+            (keys, "the other nodes have a copy", (first.data / keys).read_text()),
+        ]:
+            (member.data / name).unlink()
+            member.run(await_ready=False)
+            wait_until(lambda: message in member.log(), 60, member.log)
+            member.kill_tree()
+            assert not (member.data / name).exists()
+            (member.data / name).write_text(content)
+        assert cluster.restart(1).get("secret") == b"text"
+
+
 def test_damaged_seed_is_not_replaced():
     with Home.start() as home:
         assert home.stop() == 0

@@ -216,7 +216,11 @@ impl Parts {
         let is_founder = local_node.is_founder;
         let peer_links = local_node.peer_links.clone();
         let store = metadata_raft::Store::open(data_dir, shards, local_node).await?;
-        let keyring = Keyring::open(data_dir)?;
+        let roster = metadata_state::roster(store.registry().rows());
+        let keyring = match roster {
+            Ok(Some(roster)) if roster.members().count() > 1 => Keyring::open_shared(data_dir)?,
+            _ => Keyring::open(data_dir)?,
+        };
         let store = Rc::new(store);
         let proposer = Rc::new(Proposer::new(store.clone(), data_dir, clock, peer_links));
         let registry_lease = Rc::new(RegistryLease::new(proposer.clone()));

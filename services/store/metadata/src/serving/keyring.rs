@@ -41,6 +41,20 @@ struct Keys {
 }
 
 impl Keyring {
+    /// Like [`Self::open`], for a member of a cluster with other nodes. It never creates a key: the
+    /// others could not decrypt what this node wraps with it.
+    ///
+    /// # Errors
+    /// Also [`Error::Keys`] if the file is missing.
+    pub(crate) fn open_shared(data_dir: &Path) -> Result<Self, Error> {
+        match state_file::read(&data_dir.join(FILE), 0)? {
+            Some(_) => Self::open(data_dir),
+            None => Err(Error::Keys(
+                "it is missing, and the other nodes have a copy".into(),
+            )),
+        }
+    }
+
     /// Reads the keys from `data_dir`, or creates the first one there.
     ///
     /// # Errors

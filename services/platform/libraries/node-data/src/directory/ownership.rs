@@ -88,6 +88,13 @@ pub(super) fn check(
         ));
     }
     let has_content = |name| statat(data, name, AtFlags::empty()).is_ok_and(|one| one.st_size > 0);
+    if has_content(ROSTER) && !has_content(IDENTITY) {
+        // Otherwise the node would take a new name and zone, and count as its cluster's founder.
+        return Err(Error::Failed(format!(
+            "{} is empty or missing, but this node has run before. Restore it, or write these three lines into it: name=NAME, zone=ZONE, and founder=no (yes on the cluster's first node). `trousseau node list` on another node shows the name and the zone",
+            path.join(IDENTITY).display()
+        )));
+    }
     let is_used = found.iter().any(|(_, contents)| contents.is_used);
     let history = History {
         has_run: has_content(IDENTITY) && (is_used || has_content(ROSTER)),
@@ -258,6 +265,13 @@ mod tests {
                 assert_eq!(node.start(None), Ok(Vec::new()));
             }
         }
+    }
+
+    #[test]
+    fn node_that_lost_its_identity_is_refused() {
+        let node = Node::used(1, true);
+        fs::remove_file(node.path(IDENTITY)).unwrap();
+        node.assert_refused(None, "name=NAME");
     }
 
     #[test]
