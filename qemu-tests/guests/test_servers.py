@@ -203,7 +203,8 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
     }
     for name, content in files.items():
         (tmp_path / name).write_bytes(content)
-    (home.data / "server:lost:1").mkdir()
+    for orphan in ("lost:1", "updated:3"):
+        (home.data / f"server:{orphan}").mkdir()
     for name, args, error in [
         ("box", [tmp_path / "text"], "not a package, image or tar archive"),
         ("box", [tmp_path / "cut"], "cut: "),
@@ -214,6 +215,7 @@ def test_invalid_installation_restarts_nothing(home, tmp_path):
         ("box", [good, "--keep", "/a/../b"], "absolute path"),
         ("box", [good, "--listen", f"127.0.0.1:{home.port}"], "in use"),
         ("lost", [good], "move or remove it first"),
+        ("updated", [good], "server:updated:3 does not belong"),
         ("../box", [good], "beginning with a letter"),
         ("web", [good], "name of another service"),
     ]:

@@ -349,8 +349,19 @@ impl Change<'_> {
             .and(file_trees::remove(&data).map_err(at(&data)))
     }
 
+    /// For a server without a record: a data directory of any version under its name, which this
+    /// installation or a later update would reuse or delete.
+    pub fn foreign_data(&self, server: &Server) -> Option<PathBuf> {
+        let prefix = format!("server:{}:", server.name);
+        paths_in(self.data).find(|path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let is_leftover = || *path == self.data(server) && self.was_never_committed(server);
+            name.starts_with(&prefix) && !is_leftover()
+        })
+    }
+
     /// Whether this version's root filesystem is left over from an interrupted installation.
-    pub fn was_never_committed(&self, server: &Server) -> bool {
+    fn was_never_committed(&self, server: &Server) -> bool {
         self.tree(server).exists() && !self.sandbox(server).join(RIGHTS_FILE).exists()
     }
 

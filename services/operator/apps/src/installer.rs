@@ -260,7 +260,7 @@ impl<'a> Installer<'a> {
 
     /// Checks that the resources granted to the server exist and are not in use.
     fn check_rights(&self, server: &Server) -> Result<()> {
-        let (previous, data) = (self.previous(&server.name), self.change.data(server));
+        let previous = self.previous(&server.name);
         if let Some(folder) = &server.folder {
             // Checked here because a backup can also specify a folder, and an ssh administrator can
             // write backups.
@@ -288,14 +288,13 @@ impl<'a> Installer<'a> {
         for endpoint in endpoints.filter(|one| !previous_ports.contains(&port(*one))) {
             bus::open_endpoint(endpoint).map_err(Error::Listen)?;
         }
-        match previous.is_none()
+        if previous.is_none()
             && server.volume.is_none()
-            && data.exists()
-            && !self.change.was_never_committed(server)
+            && let Some(data) = self.change.foreign_data(server)
         {
-            true => Err(Error::ForeignData(data)),
-            false => Ok(()),
+            return Err(Error::ForeignData(data));
         }
+        Ok(())
     }
 
     /// Checks that the server's manifest is consistent with all others.
