@@ -15,7 +15,9 @@ use std::path::Path;
 
 /// The file has one key per line.
 const FILE: &str = "trusted.nodes";
-/// In the same format. It is a separate file because the installer writes it, and not the service.
+/// Empty. It exists once the initial list was written, so that deleting the list grants no trust.
+const INITIAL_MARK: &str = "trusted.initial";
+/// Like [`FILE`]. It is a separate file because the installer writes it, and not the service.
 const VOUCHED_FILE: &str = "vouched.nodes";
 /// In the same format. See [`last_signers`].
 const SIGNERS_FILE: &str = "servers.d/signers.nodes";
@@ -26,10 +28,17 @@ const CONTEXT: &str = "trousseau signed statement";
 
 /// See [`protocol::inspect::InspectCall::Trust`]. Only the service `apps` calls this.
 pub fn add(data: &Path, nodes: &[NodeKey], is_initial: bool) -> io::Result<()> {
-    match is_initial && data.join(FILE).try_exists()? {
-        true => Ok(()),
-        false => extend(&data.join(FILE), nodes),
+    let (list, mark) = (data.join(FILE), data.join(INITIAL_MARK));
+    let is_marked = mark.try_exists()?;
+    let had_list = is_marked || list.try_exists()?;
+    if !is_initial || !had_list {
+        extend(&list, nodes)?;
     }
+    if !is_marked {
+        // A node with a full disk must continue. Its next start tries again.
+        let _ = write(&mark, &BTreeSet::new());
+    }
+    Ok(())
 }
 
 /// Records members that the signed list of a trusted member names. The caller must hold the
@@ -167,5 +176,14 @@ mod tests {
             read(&data.path().join(FILE)).unwrap(),
             [NodeKey([1; 32]), NodeKey([3; 32])].into()
         );
+    }
+
+    #[test]
+    fn deleting_the_list_grants_no_trust() {
+        let data = tempfile::tempdir().unwrap();
+        add(data.path(), &[NodeKey([1; 32])], true).unwrap();
+        std::fs::remove_file(data.path().join(FILE)).unwrap();
+        add(data.path(), &[NodeKey([2; 32])], true).unwrap();
+        assert!(read(&data.path().join(FILE)).unwrap().is_empty());
     }
 }
