@@ -9,6 +9,7 @@ import pytest
 
 from clients import big, run, tree  # noqa: F401 - fixtures
 from cluster import Cluster
+from emulated_host import EmulatedHost
 from home import TARGET, USERS, Home
 from machine import Image, Machine, node_toml
 from stored import RELEASES, released_program
@@ -45,6 +46,9 @@ def pytest_runtest_makereport(item, call):
             report.sections.append(
                 (f"console of the machine {machine.directory.name}", "\n".join(machine.console().splitlines()[-200:]))
             )
+        for host in getattr(item, "funcargs", {}).values():
+            if isinstance(host, EmulatedHost):
+                report.sections.append(("console of the emulated host", "\n".join(host.log().splitlines()[-200:])))
         if Machine.last_output:
             report.sections.append(("console of a machine that has ended", Machine.last_output))
     Home.last_output = Machine.last_output = None
