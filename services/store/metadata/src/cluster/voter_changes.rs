@@ -148,8 +148,8 @@ impl VoterCandidates {
 struct Plan {
     roster: Roster,
     wanted: VoterCandidates,
-    /// Whether the registry lease guarantees a current roster. With a stale roster, a new node would
-    /// lose its vote again, so only the leadership may move.
+    /// Whether the registry lease guarantees a current roster, and the layout is known. With a stale
+    /// roster, a new node would lose its vote again, so only the leadership may move.
     is_current: bool,
     /// The estimated size of each shard.
     shard_bytes: BTreeMap<u16, u64>,
@@ -194,15 +194,17 @@ impl Executor {
         }
         // The known roster follows the registry with a delay. It could lack a node of the layout,
         // and the shard would drop a voter without waiting for its replacement.
-        let roster = match self.service.cluster.applied() {
-            Ok(Some(applied)) if applied.version > known.version => applied,
-            _ => known,
-        };
+        let applied = self.service.cluster.applied().ok().flatten();
+        let storage = self.storage_nodes();
+        // The first layout is created just after the second node is admitted, and gives it no vote.
+        let awaits_layout = applied.is_some() && storage.is_none();
+        let roster = applied.filter(|applied| applied.version > known.version);
+        let roster = roster.unwrap_or(known);
         let plan = Plan {
-            wanted: self.wanted(&roster),
+            wanted: VoterCandidates::of(&roster, storage.as_ref()),
             avoided_leaders: self.avoided_leaders(),
             roster,
-            is_current: self.service.registry_lease.is_held(),
+            is_current: self.service.registry_lease.is_held() && !awaits_layout,
             shard_bytes: self.shard_bytes().await,
         };
         let checks = groups.iter().zip(states);
@@ -210,14 +212,13 @@ impl Executor {
         futures_util::future::join_all(checks).await;
     }
 
-    fn wanted(&self, roster: &Roster) -> VoterCandidates {
+    fn storage_nodes(&self) -> Option<StorageNodes> {
         let layout = metadata_state::layout(self.service.proposer.registry().rows());
         let layout = layout.unwrap_or_else(|error| {
             runtime::error!("cannot read the layout: {error}");
             None
         });
-        let storage = layout.as_ref().map(StorageNodes::from);
-        VoterCandidates::of(roster, storage.as_ref())
+        layout.as_ref().map(StorageNodes::from)
     }
 
     /// Estimates the sizes of the shards, unless every node has ample room for the whole database.

@@ -1,8 +1,10 @@
 //! Tests that calls reach a shard's leader, and that the leader keeps its majority.
 
 use super::*;
-use metadata_state::{AnyChange, ClusterChange};
-use protocol::metadata::{Destination, EventPattern, Notification, NotificationRule};
+use metadata_state::{AnyChange, ClusterChange, LayoutChange};
+use protocol::metadata::{
+    Destination, EventPattern, LayoutEdit, Notification, NotificationRule, Role,
+};
 
 #[test]
 fn former_voter_finds_the_next_leader() {
@@ -107,32 +109,82 @@ fn second_write_waits_for_the_successor_of_a_crashing_leader() {
     });
 }
 
-#[test]
-fn outdated_roster_costs_no_voter() {
-    World::run(1, 1, |world| async move {
-        world.create_cluster(2).await;
-        let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
-        let (secret_hash, expires_ms) = ([1; 32], u64::MAX / 2);
-        let proposer = world.node("n1").parts.service.proposer.clone();
-        for change in [
-            ClusterChange::Found {
-                cluster,
-                version: 100,
-                node: nodes[0].clone(),
-            },
+async fn commit(world: &World, change: AnyChange) {
+    let proposer = world.node("n1").parts.service.proposer.clone();
+    proposer.propose(proposer.registry(), change).await.unwrap();
+}
+
+/// Stores a node of the published roster in the registry, whose roster then has the higher version.
+async fn store_member(world: &World, index: usize) {
+    let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
+    let (node, secret_hash) = (nodes[index].clone(), [1; 32]);
+    let changes = match index {
+        0 => vec![ClusterChange::Found {
+            cluster,
+            version: 100,
+            node,
+        }],
+        _ => vec![
             ClusterChange::Invite {
                 secret_hash,
-                expires_ms,
+                expires_ms: u64::MAX / 2,
             },
             ClusterChange::Admit {
                 cluster,
                 secret_hash,
-                node: nodes[1].clone(),
+                node,
             },
+        ],
+    };
+    for change in changes {
+        commit(world, AnyChange::Cluster(change)).await;
+    }
+}
+
+fn role(number: u8) -> Role {
+    Role {
+        key: key_of(&format!("n{number}")),
+        zone: format!("zone-{number}"),
+        capacity_bytes: 1 << 30,
+    }
+}
+
+#[test]
+fn new_node_gets_no_shard_before_the_first_layout() {
+    World::run(1, 2, |world| async move {
+        world.create_cluster(1).await;
+        store_member(&world, 0).await;
+        world.join("n2", "zone-2", 1).await;
+        store_member(&world, 1).await;
+        let first = world.node("n1");
+        let has_others = |shard: usize| first.parts.store.groups()[shard].peers().len() > 1;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert!(!has_others(1));
+
+        let begin = LayoutChange::Begin { role: role(1) };
+        commit(&world, AnyChange::Layout(begin)).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert!(has_others(0) && !has_others(1) && world.voters_are(1));
+    });
+}
+
+#[test]
+fn outdated_roster_costs_no_voter() {
+    World::run(1, 1, |world| async move {
+        world.create_cluster(2).await;
+        store_member(&world, 0).await;
+        store_member(&world, 1).await;
+        for change in [
+            LayoutChange::Begin { role: role(1) },
+            LayoutChange::Stage(LayoutEdit::Assign(role(2))),
+            LayoutChange::Stage(LayoutEdit::Copies(2)),
         ] {
-            let change = AnyChange::Cluster(change);
-            proposer.propose(proposer.registry(), change).await.unwrap();
+            commit(&world, AnyChange::Layout(change)).await;
         }
+        let service = world.node("n1").parts.service.clone();
+        let shown = request::Layout::unpack(service.block_layout.report().await.unwrap());
+        let applied = service.block_layout.apply(shown.unwrap().version).await;
+        applied.unwrap();
         tokio::time::sleep(Duration::from_secs(5)).await;
         // Changes only the published roster, whose version is below that of the registry.
         world.edit("n2", |node| node.capacity_bytes = 0);
