@@ -132,7 +132,7 @@ pub fn run(mut given: Given, settings: Settings) -> Result<(), Error> {
 
     if saved.damaged {
         runtime::error!(
-            "the roster in the data directory is damaged; it will be restored from metadata"
+            "the roster in the data directory is damaged; a node with metadata restores it, and a gateway needs an empty directory and a new invitation"
         );
     }
     let (is_locked, seconds) = (settings.challenges.is_some(), runtime::unix_ms() / 1_000);
