@@ -231,6 +231,25 @@ def test_restore_repairs_the_objects_of_a_lost_disk(disks, tmp_path):
         assert home.s3.get_object(Bucket="copy", Key="parts")["Body"].read() == bodies["parts"]
 
 
+def test_lost_list_of_disks_is_reported_and_rebuilt(disks):
+    disk, _ = disks
+    with Home.start() as home:
+        home.run_json("disk", "add", disk.path)
+        bodies = fill(home, "kept", 4)
+        assert len(disk.blocks()) == len(bodies)
+        assert home.stop() == 0
+        home.run()
+        assert home.stop() == 0
+        assert "disk-list" not in home.log()
+
+        (home.data / "disk-list").unlink()
+        home.run()
+        wait_until(lambda: "disk-list is missing" in home.log(), TIMEOUT, "the log names the file")
+        home.run_json("disk", "add", disk.path)
+        wait_for_state(home, disk, "active")
+        assert_readable(home, bodies)
+
+
 def test_disk_is_named_by_any_path_to_it(tmp_path, monkeypatch):
     (tmp_path / "drain").mkdir()
     (tmp_path / "link").symlink_to("drain")

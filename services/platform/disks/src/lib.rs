@@ -82,9 +82,14 @@ pub fn run(given: Given) -> Result<(), Failure> {
             .as_ref()
             .map(|disks| disks.all.clone())
         {
-            None => service
-                .reload_disks()
-                .map_err(|error| Failure::Fatal(error.to_string()))?,
+            None => {
+                if let Some(warning) = node_data::disks::lost_list_warning(&service.data) {
+                    runtime::warn!("{warning}");
+                }
+                service
+                    .reload_disks()
+                    .map_err(|error| Failure::Fatal(error.to_string()))?;
+            }
             // A list that is damaged now must not stop a running node.
             Some(known) => {
                 service.all = known;

@@ -329,6 +329,11 @@ impl AsFd for DataDir {
     }
 }
 
+/// Whether the identity has [`DISKS_MARK`].
+pub(crate) fn has_disks_mark(data: BorrowedFd<'_>) -> bool {
+    files::read(data, IDENTITY).is_ok_and(|text| text.starts_with(DISKS_MARK.as_bytes()))
+}
+
 /// Adds or removes [`DISKS_MARK`]. Before the first start there is nothing to mark.
 pub(crate) fn mark_disks(data: BorrowedFd<'_>, has_disks: bool) -> Result<(), Errno> {
     let text = match files::read(data, IDENTITY) {

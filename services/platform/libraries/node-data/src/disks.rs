@@ -6,8 +6,8 @@
 #[cfg(test)]
 mod tests;
 
-use crate::directory::{DIRECTORY, mark_disks};
-use crate::{Keys, files};
+use crate::directory::{DIRECTORY, has_disks_mark, mark_disks};
+use crate::{DataDir, Keys, files};
 use disk_jobs::drives::data_disk::DataDisk;
 use protocol::cluster::NodeKey;
 use protocol::disks::{DISKS_MAX, DiskId, RegisteredDisk};
@@ -112,6 +112,17 @@ pub fn list(data: &Path) -> Result<Vec<RegisteredDisk>, Error> {
 /// Whether the node in `data` has extra disks.
 pub(crate) fn is_in_use(data: BorrowedFd<'_>) -> bool {
     statat(data, LIST, AtFlags::empty()).is_ok_and(|file| file.st_size > 0)
+}
+
+/// A warning for the operator, if the node has had extra disks and its list is gone.
+pub fn lost_list_warning(data: &DataDir) -> Option<String> {
+    let is_missing = statat(data, LIST, AtFlags::empty()).err() == Some(Errno::NOENT);
+    (is_missing && has_disks_mark(data.as_fd())).then(|| {
+        format!(
+            "{} is missing, so the blocks on the extra disks are not found; add each disk again with `trousseau disk add DIR`, or create an empty file if no disk is left",
+            data.path().join(LIST).display()
+        )
+    })
 }
 
 /// Makes `directory` a disk of the node in the existing directory `data`. The node must not be
