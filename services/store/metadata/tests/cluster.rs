@@ -145,6 +145,23 @@ fn only_the_operator_creates_invitations_to_this_node() {
 }
 
 #[test]
+fn layout_exists_when_the_second_node_is_admitted() {
+    let directory = tempfile::tempdir().unwrap();
+    let members = FakeMembership::of(node(1), None);
+    let test_node = start(directory.path(), &members, true);
+    members.wait_until(|_| true);
+    let mut operator = test_node.connect_in("cluster");
+    operator.get(request::Layout).unwrap_err();
+    let made = operator.call(Operation::Invite { for_ms: 3_600_000 });
+    let Ok(Reply::Invited { token, .. }) = made else {
+        panic!("{made:?}");
+    };
+    test_node.join(&token.parse().unwrap(), node(2)).unwrap();
+    operator.get(request::Layout).unwrap();
+    test_node.stop();
+}
+
+#[test]
 fn unreachable_node_creates_no_invitation() {
     let directory = tempfile::tempdir().unwrap();
     let alone = NodeEntry {

@@ -151,7 +151,7 @@ impl BlockLayout {
                 self.sent_version.send_replace(Some(0));
                 return Ok(());
             }
-            return self.create_first_layout(&roster).await;
+            return self.ensure_layout(&roster).await;
         };
         let version = version_of(&layout, &roster).ok_or("too many changes")?;
         if *self.sent_version.borrow() != Some(version) {
@@ -225,8 +225,12 @@ impl BlockLayout {
         Ok(())
     }
 
-    /// Creates the default layout, which puts all blocks on the first node.
-    async fn create_first_layout(&self, roster: &Roster) -> Result<(), Box<dyn Error>> {
+    /// Creates the default layout, which puts all blocks on the first node, unless a layout exists.
+    pub(super) async fn ensure_layout(&self, roster: &Roster) -> Result<(), Box<dyn Error>> {
+        if self.proposer.may_have_layout() {
+            return Ok(());
+        }
+        self.record_initial_copies().await?;
         let first = roster.members().next().ok_or("the roster is empty")?;
         let role = Role {
             key: first.key,

@@ -103,7 +103,12 @@ impl Serve<Admission> for Service {
         call: AdmissionCall,
         _descriptors: Vec<OwnedFd>,
     ) -> (Result<Roster, AdmissionError>, Vec<OwnedFd>) {
-        (join(&self.cluster, *caller, call).await, Vec::new())
+        let answer = join(&self.cluster, *caller, call).await;
+        if let Ok(roster) = &answer {
+            // The operator's next command needs it. After a failure, `BlockLayout::run` retries.
+            let _ = self.block_layout.ensure_layout(roster).await;
+        }
+        (answer, Vec::new())
     }
 }
 

@@ -10,14 +10,19 @@ use protocol::block::{
 };
 use protocol::bus::{Accept, BusError, Connect, ConnectAnswer, ConnectCall, Door, Origin};
 use protocol::channel::ReceiveBuffer;
+use protocol::cluster::{Admission, AdmissionCall, AdmissionError, NodeEntry, Roster};
 use protocol::metadata::{
     Answer, BucketId, Call, Metadata, MetadataError, Operation, Reply, Request, request,
 };
 use protocol::start::{ProcessMessage, Start, StartupGrants, SupervisorMessage};
-use protocol::wire::{Conversation, Numbered};
+use protocol::stream;
+use protocol::token::Token;
+use protocol::wire::{self, Conversation, Numbered};
 use rustix::net::{RecvFlags, SendFlags};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
 use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -146,22 +151,46 @@ impl TestNode {
         self.connect_in(Metadata::NAME)
     }
 
+    fn accept(&self, conversation: &str, origin: Origin, socket: impl AsFd) {
+        let accept = Accept {
+            client: "test".into(),
+            conversation: conversation.into(),
+            origin,
+        };
+        self.door
+            .send_message::<Door>(&accept, &[socket.as_fd()], SendFlags::empty())
+            .unwrap();
+    }
+
     /// Connects with the given scope, named as in manifests.
     pub fn connect_in(&self, granted: &str) -> Client {
         let (ours, theirs) = Channel::pair().unwrap();
-        let accept = Accept {
-            client: "test".into(),
-            conversation: granted.into(),
-            origin: Origin::Here,
-        };
-        self.door
-            .send_message::<Door>(&accept, &[theirs.as_fd()], SendFlags::empty())
-            .unwrap();
+        self.accept(granted, Origin::Here, theirs);
         Client {
             channel: ours,
             next: 0,
             buffer: ReceiveBuffer::new(),
         }
+    }
+
+    /// Asks for admission, as a new node does.
+    pub fn join(&self, token: &Token, node: NodeEntry) -> Result<Roster, AdmissionError> {
+        let (mut ours, theirs) = UnixStream::pair().unwrap();
+        self.accept(Admission::NAME, Origin::Stranger { key: node.key }, theirs);
+        let body = AdmissionCall::Join {
+            cluster: token.cluster,
+            secret: token.secret,
+            node,
+        };
+        let call = wire::encode::<Admission>(&Numbered { id: 1, body }).unwrap();
+        ours.write_all(&stream::frame(&call).unwrap()).unwrap();
+        let mut length = [0; 4];
+        ours.read_exact(&mut length).unwrap();
+        let mut answer = vec![0; u32::from_le_bytes(length) as usize];
+        ours.read_exact(&mut answer).unwrap();
+        wire::decode::<Admission, Numbered<_>>(&answer)
+            .unwrap()
+            .body
     }
 
     /// Makes the wall clock wrong by `ms`, or corrects it with 0. No time passes.
@@ -466,7 +495,9 @@ impl FakeBlocks {
                 blocks: Vec::new(),
                 next: None,
             }),
-            BlockCall::ReserveForVolumes { .. } => Ok(BlockAnswer::Done),
+            BlockCall::ReserveForVolumes { .. }
+            | BlockCall::Place { .. }
+            | BlockCall::UpgradedPeers { .. } => Ok(BlockAnswer::Done),
             BlockCall::Disks => Ok(BlockAnswer::Disks(Vec::new())),
             BlockCall::Unreadable => Ok(BlockAnswer::Unreadable(Vec::new())),
             BlockCall::Missing { mut blocks } => {
