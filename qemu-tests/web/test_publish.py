@@ -4,6 +4,7 @@ and visitors that one home forwards to another."""
 import base64
 import hashlib
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
@@ -180,6 +181,10 @@ def test_home_behind_carrier_nat_is_reached_through_another(tmp_path):
         risk = "Visitors reach the cluster only at the public address of n1."
         wait_until(lambda: risk in home.trousseau("status").stdout, 60, lambda: home.trousseau("status").stdout)
         assert home.run_json("status")["offline"] == []
+        with home.paused("reach"):  # Its responses are late, as on a saturated uplink.
+            homes[1].run_json("reach")
+            time.sleep(3)  # `https` reads the routes each second.
+            assert homes.fetch(url) == PAGE
         home.kill("https")
         wait_until(lambda: homes.fetch(url) == PAGE, 60, home.log)
 

@@ -39,6 +39,8 @@ impl Node {
 pub(crate) struct Homes {
     pub(crate) own: Node,
     pub(crate) others: Vec<Node>,
+    /// The names of the nodes that are up, but have not responded.
+    pub(crate) silent: Vec<String>,
     /// Whether this node sees at least half of the cluster.
     pub(crate) is_majority: bool,
     /// If this node's services have failed: its domains, which are then missing in `own`.
@@ -197,7 +199,13 @@ impl Homes {
             && serving.any(|node| !node.home.addresses.iter().any(IpAddr::is_ipv4))
     }
 
-    pub(crate) fn routes(&self) -> Routes {
+    /// A silent node keeps its routes from `before`, unless another node serves the domain. Its
+    /// uplink may only be busy.
+    pub(crate) fn routes(&self, before: Routes) -> Routes {
+        let kept = before.domains.into_iter().filter(|(domain, node)| {
+            let is_silent = node.as_ref().is_some_and(|name| self.silent.contains(name));
+            is_silent && self.serving(domain).next().is_none()
+        });
         let domains = self.all().flat_map(|node| {
             let name = (node.name != self.own.name).then_some(&node.name);
             let domains = node.home.domains.iter();
@@ -205,7 +213,7 @@ impl Homes {
         });
         Routes {
             own: self.own.home.addresses.clone(),
-            domains: domains.collect(),
+            domains: domains.chain(kept).collect(),
         }
     }
 
@@ -294,6 +302,7 @@ mod tests {
         Homes {
             own: nodes.next().unwrap(),
             others: nodes.collect(),
+            silent: Vec::new(),
             is_majority: true,
             withdrawn: None,
         }
@@ -304,6 +313,21 @@ mod tests {
         let mut homes = homes(nodes);
         homes.withdrawn = Some(std::mem::take(&mut homes.own.home.domains));
         homes
+    }
+
+    #[test]
+    fn silent_node_keeps_the_routes_that_no_other_can_take() {
+        let all = homes(&["a", "b", "c", "c"]);
+        let before = all.routes(Routes::default());
+        let nodes_after = |silent: &[&str]| {
+            let mut now = all.clone();
+            now.others.retain(|node| node.name == "3");
+            now.silent = silent.iter().map(|name| name.to_string()).collect();
+            let routes = now.routes(before.clone()).domains.into_iter();
+            Vec::from_iter(routes.filter_map(|(_, node)| node))
+        };
+        assert_eq!(nodes_after(&["1", "2"]), ["3", "1"]);
+        assert_eq!(nodes_after(&[]), ["3"], "the others are down");
     }
 
     #[test]

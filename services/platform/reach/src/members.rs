@@ -131,6 +131,11 @@ impl Members {
                 members: all,
                 homes: Homes {
                     own,
+                    silent: members
+                        .into_iter()
+                        .map(|member| member.name)
+                        .filter(|name| others.iter().all(|node| node.name != *name))
+                        .collect(),
                     others,
                     is_majority,
                     withdrawn,

@@ -11,7 +11,7 @@ use protocol::addresses::is_public_address;
 use protocol::bus::Accept;
 use protocol::dns_records::{ADDRESSES, Records, RecordsCall};
 use protocol::port_forwarding::{ListPorts, PortProblem, Ports};
-use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, Test, Visit};
+use protocol::reach::{Obstacle, Reach, ReachAnswer, ReachCall, Routes, Test, Visit};
 use protocol::resolver::Source;
 use runtime::{Bus, Link, Serve};
 use std::cell::RefCell;
@@ -65,6 +65,7 @@ pub(crate) struct Watch {
     portmap: Link<Ports>,
     names: Link<Records>,
     homes: RefCell<Homes>,
+    routes: RefCell<Routes>,
     /// The last update of each domain. Locked during a check, so that an older view never
     /// overwrites a newer one.
     updates: Mutex<BTreeMap<String, Update>>,
@@ -82,6 +83,7 @@ impl Watch {
             portmap: Link::new(bus.clone(), "portmap"),
             names: Link::in_scope(bus.clone(), "names", ADDRESSES),
             homes: RefCell::default(),
+            routes: RefCell::default(),
             updates: Mutex::default(),
             past_addresses: RefCell::default(),
             last: RefCell::default(),
@@ -120,6 +122,7 @@ impl Watch {
             return self.homes.borrow().clone();
         };
         let before = self.homes.replace(homes.clone());
+        self.routes.replace(homes.routes(self.routes.take()));
         if self.settings.opens_ports && homes.is_replaceable() {
             // It is repeated at each refresh.
             let _ = self.portmap.repeat(&ListPorts::Release).await;
@@ -356,7 +359,7 @@ impl Serve<Reach> for Watch {
         _: Vec<OwnedFd>,
     ) -> (ReachAnswer, Vec<OwnedFd>) {
         let answer = match call {
-            ReachCall::Routes => ReachAnswer::Routes(self.homes.borrow().routes()),
+            ReachCall::Routes => ReachAnswer::Routes(self.routes.borrow().clone()),
             ReachCall::CheckHost(host) => ReachAnswer::HostChecked(self.check_records(&host).await),
             ReachCall::Last => ReachAnswer::Tests(self.last.borrow().clone()),
             ReachCall::SiblingPorts => {
