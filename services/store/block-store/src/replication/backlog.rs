@@ -23,7 +23,7 @@ pub(super) struct PendingBlock {
     /// The nodes that received it while its write was being committed. Nothing waits for them, but
     /// a sweep may have removed their copies, so they become holders only by a later comparison.
     unverified: NodeSet,
-    /// The block's length in bytes; 0 for a marker from before startup that has not been compared
+    /// The block's length in bytes; 0 for a loaded or restored marker that has not been compared
     /// yet.
     length: u32,
     /// When the block was acknowledged, in seconds since startup plus one; 0 means before startup.

@@ -130,13 +130,14 @@ impl<D: Disk> Replication<D> {
         self.await_marker_sync().await
     }
 
-    /// Marks a block whose repair was skipped as garbage. The next round finds its holders. The
-    /// marker needs no sync, because an audit follows each start.
-    pub(super) fn restore_marker(&self, id: &BlockId) {
+    /// Marks a block whose repair was skipped as garbage, and that has gained a reference within
+    /// `age`. The next round finds its length and holders. The marker needs no sync, because an
+    /// audit follows each start.
+    pub(super) fn restore_marker(&self, id: &BlockId, age: Duration) {
         if self.pending.blocks.borrow().contains_key(id) {
             return;
         }
-        let block = PendingBlock::default();
+        let block = PendingBlock::new(0, 0, self.pending.start_time.elapsed().saturating_sub(age));
         match self.pending.insert(&self.shared, id, block) {
             Ok(()) => self.pending.work_signal.notify_one(),
             Err(_) => self.request_audit(),

@@ -29,7 +29,7 @@ impl<D: Disk> Replication<D> {
             let is_excluded = unreferenced.contains(id) && is_here();
             let was_excluded = self.shared.tallies.exclude(id, is_excluded);
             if was_excluded && !unreferenced.contains(id) {
-                self.restore_marker(id);
+                self.restore_marker(id, REVIEW_INTERVAL);
             }
         }
     }

@@ -353,6 +353,23 @@ fn garbage_that_reaches_all_replicas_counts_on_all() {
 }
 
 #[test]
+fn pending_copy_of_former_garbage_is_as_old_as_its_new_reference() {
+    run(async {
+        let (cluster, block) = after_an_interrupted_upload().await;
+        let replica = cluster.replication(1);
+        tokio::time::sleep(Duration::from_secs(7_200)).await;
+        cluster.isolate(2);
+        cluster.network.deleted.borrow_mut().clear();
+        replica.review_unreferenced().await;
+        replica.copy_pending().await;
+        let owed = &replica.backlog().unwrap().by_node[2];
+        assert_eq!(owed.amount.bytes, u64::from(block.length));
+        assert!(!owed.amount.predates_start, "{owed:?}");
+        assert!((30_000..90_000).contains(&owed.amount.age_ms), "{owed:?}");
+    });
+}
+
+#[test]
 fn interrupted_upload_does_not_make_tallies_differ() {
     run(async {
         let (cluster, block) = after_an_interrupted_upload().await;
