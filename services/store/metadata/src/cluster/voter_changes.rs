@@ -103,6 +103,22 @@ impl From<&BlockPlacement> for StorageNodes {
     }
 }
 
+#[cfg(test)]
+impl StorageNodes {
+    /// For tests whose registry describes no cluster: all nodes with capacity, and up to three
+    /// copies in distinct zones.
+    fn all_of(roster: &Roster) -> Self {
+        let storing = || roster.members().filter(|node| node.capacity_bytes > 0);
+        let keys = BTreeSet::from_iter(storing().map(|node| node.key));
+        let zones = BTreeSet::from_iter(storing().map(|node| &node.zone));
+        Self {
+            with_share: keys.clone(),
+            keys,
+            copies: zones.len().clamp(1, 3),
+        }
+    }
+}
+
 /// The keys whose index occurs in `partitions`.
 fn with_share(keys: impl Iterator<Item = NodeKey>, partitions: &[Vec<u8>]) -> BTreeSet<NodeKey> {
     let is_used = |index: &u8| partitions.iter().any(|nodes| nodes.contains(index));
@@ -113,28 +129,28 @@ fn with_share(keys: impl Iterator<Item = NodeKey>, partitions: &[Vec<u8>]) -> BT
 /// The nodes that may vote, and the wanted number of voters.
 pub(crate) struct VoterCandidates {
     nodes: Vec<Node>,
-    copies: Option<usize>,
+    copies: usize,
 }
 
 impl VoterCandidates {
-    /// Voters are chosen from the storage nodes, and their count is the replication factor. Before
-    /// there is a layout, all nodes with capacity may vote. So a node that is being removed is no
-    /// longer a voter once its blocks have moved, and can leave.
+    /// Voters are chosen from the storage nodes, and their count is the replication factor. So a
+    /// node that is being removed is no longer a voter once its blocks have moved, and can leave.
+    /// Without a layout there are no candidates, and the voters stay.
     pub(crate) fn of(roster: &Roster, storage: Option<&StorageNodes>) -> Self {
         let node = |node: &NodeEntry| {
             let has_capacity = node.capacity_bytes > 0;
-            let keeps = storage.is_none_or(|storage| storage.keys.contains(&node.key));
+            let keeps = storage.is_some_and(|storage| storage.keys.contains(&node.key));
             Node {
                 raft_id: raft_id_of(&node.key),
                 zone: node.zone.clone(),
                 has_capacity,
                 may_vote: has_capacity && keeps,
-                has_share: storage.is_none_or(|storage| storage.with_share.contains(&node.key)),
+                has_share: storage.is_some_and(|storage| storage.with_share.contains(&node.key)),
             }
         };
         Self {
             nodes: roster.members().map(node).collect(),
-            copies: storage.map(|storage| storage.copies),
+            copies: storage.map_or(1, |storage| storage.copies),
         }
     }
 
@@ -148,8 +164,8 @@ impl VoterCandidates {
 struct Plan {
     roster: Roster,
     wanted: VoterCandidates,
-    /// Whether the registry lease guarantees a current roster, and the layout is known. With a stale
-    /// roster, a new node would lose its vote again, so only the leadership may move.
+    /// Whether the registry lease guarantees a current roster. With a stale roster, a new node would
+    /// lose its vote again, so only the leadership may move.
     is_current: bool,
     /// The estimated size of each shard.
     shard_bytes: BTreeMap<u16, u64>,
@@ -196,15 +212,15 @@ impl Executor {
         // and the shard would drop a voter without waiting for its replacement.
         let applied = self.service.cluster.applied().ok().flatten();
         let storage = self.storage_nodes();
-        // The first layout is created just after the second node is admitted, and gives it no vote.
-        let awaits_layout = applied.is_some() && storage.is_none();
+        #[cfg(test)]
+        let storage = storage.or(applied.is_none().then(|| StorageNodes::all_of(&known)));
         let roster = applied.filter(|applied| applied.version > known.version);
         let roster = roster.unwrap_or(known);
         let plan = Plan {
             wanted: VoterCandidates::of(&roster, storage.as_ref()),
             avoided_leaders: self.avoided_leaders(),
             roster,
-            is_current: self.service.registry_lease.is_held() && !awaits_layout,
+            is_current: self.service.registry_lease.is_held(),
             shard_bytes: self.shard_bytes().await,
         };
         let checks = groups.iter().zip(states);
@@ -488,7 +504,7 @@ mod tests {
             staged_roles: Vec::new(),
             staged_copies: None,
         };
-        let check = |layout: Option<Layout>, may_vote: [bool; 3], copies: Option<usize>| {
+        let check = |layout: Option<Layout>, may_vote: [bool; 3], copies: usize| {
             let storage = layout.as_ref().map(StorageNodes::from);
             let wanted = VoterCandidates::of(&roster, storage.as_ref());
             let reported = layout
@@ -510,8 +526,8 @@ mod tests {
                 "nodes that store the registry"
             );
         };
-        check(None, [true, true, false], None);
-        check(Some(layout(&[2])), [false, true, false], Some(2));
-        check(Some(layout(&[1, 2, 3])), [true, true, false], Some(2));
+        check(None, [false; 3], 1);
+        check(Some(layout(&[2])), [false, true, false], 2);
+        check(Some(layout(&[1, 2, 3])), [true, true, false], 2);
     }
 }

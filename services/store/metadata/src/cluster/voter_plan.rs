@@ -43,8 +43,8 @@ pub(crate) struct ShardView<'a> {
     pub leader: u64,
     /// All members of the cluster.
     pub nodes: &'a [Node],
-    /// The wanted number of voters. `None`: [`copies_by_default`].
-    pub copies: Option<usize>,
+    /// The wanted number of voters.
+    pub copies: usize,
     /// The members of this shard's group.
     pub members: &'a Members,
     /// How well each node is suited to this shard.
@@ -77,18 +77,8 @@ pub(crate) enum Step {
     Transfer(u64),
 }
 
-/// The default number of copies: three, or the number of zones with capacity if that is smaller.
-pub(crate) fn copies_by_default(nodes: &[Node]) -> usize {
-    const DEFAULT_COPIES: usize = 3;
-    let zones: BTreeSet<&str> = eligible_voters(nodes)
-        .map(|node| node.zone.as_str())
-        .collect();
-    zones.len().clamp(1, DEFAULT_COPIES)
-}
-
 /// The number of voters that each shard should have, with these nodes.
-pub(crate) fn wanted_count(nodes: &[Node], copies: Option<usize>) -> usize {
-    let copies = copies.unwrap_or_else(|| copies_by_default(nodes));
+pub(crate) fn wanted_count(nodes: &[Node], copies: usize) -> usize {
     copies.min(eligible_voters(nodes).count()).max(1)
 }
 
@@ -198,8 +188,7 @@ fn has_majority(voters: &BTreeSet<u64>, reachable: &BTreeSet<u64>) -> bool {
 
 /// The nodes that should vote.
 fn wanted(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
-    let ShardView { shard, nodes, .. } = view;
-    let copies = view.copies.unwrap_or_else(|| copies_by_default(nodes));
+    let (shard, nodes, copies) = (view.shard, view.nodes, view.copies);
     let mut zones: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for node in eligible_voters(nodes) {
         zones.entry(&node.zone).or_default().push(node.raft_id);
@@ -210,13 +199,13 @@ fn wanted(view: &ShardView<'_>, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     }
     for raft_ids in zones.values_mut() {
         raft_ids.sort_unstable();
-        let rotation = usize::from(*shard) % raft_ids.len();
+        let rotation = usize::from(shard) % raft_ids.len();
         raft_ids.rotate_left(rotation);
         // The sort is stable, so the per-shard rotation breaks ties.
         raft_ids.sort_by_key(|raft_id| rank(view, voters, *raft_id));
     }
     let mut by_rank: Vec<Vec<u64>> = zones.into_values().collect();
-    let rotation = usize::from(*shard) % by_rank.len();
+    let rotation = usize::from(shard) % by_rank.len();
     by_rank.rotate_left(rotation);
     let mut chosen = BTreeSet::new();
     // In rounds: a zone gets a second voter only when every zone has one.

@@ -1,10 +1,9 @@
 //! Tests that calls reach a shard's leader, and that the leader keeps its majority.
 
+use super::registry::role;
 use super::*;
-use metadata_state::{AnyChange, ClusterChange, LayoutChange};
-use protocol::metadata::{
-    Destination, EventPattern, LayoutEdit, Notification, NotificationRule, Role,
-};
+use metadata_state::LayoutChange;
+use protocol::metadata::{Destination, EventPattern, LayoutEdit, Notification, NotificationRule};
 
 #[test]
 fn former_voter_finds_the_next_leader() {
@@ -109,60 +108,20 @@ fn second_write_waits_for_the_successor_of_a_crashing_leader() {
     });
 }
 
-async fn commit(world: &World, change: AnyChange) {
-    let proposer = world.node("n1").parts.service.proposer.clone();
-    proposer.propose(proposer.registry(), change).await.unwrap();
-}
-
-/// Stores a node of the published roster in the registry, whose roster then has the higher version.
-async fn store_member(world: &World, index: usize) {
-    let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
-    let (node, secret_hash) = (nodes[index].clone(), [1; 32]);
-    let changes = match index {
-        0 => vec![ClusterChange::Found {
-            cluster,
-            version: 100,
-            node,
-        }],
-        _ => vec![
-            ClusterChange::Invite {
-                secret_hash,
-                expires_ms: u64::MAX / 2,
-            },
-            ClusterChange::Admit {
-                cluster,
-                secret_hash,
-                node,
-            },
-        ],
-    };
-    for change in changes {
-        commit(world, AnyChange::Cluster(change)).await;
-    }
-}
-
-fn role(number: u8) -> Role {
-    Role {
-        key: key_of(&format!("n{number}")),
-        zone: format!("zone-{number}"),
-        capacity_bytes: 1 << 30,
-    }
-}
-
 #[test]
 fn new_node_gets_no_shard_before_the_first_layout() {
     World::run(1, 2, |world| async move {
         world.create_cluster(1).await;
-        store_member(&world, 0).await;
+        world.store_member(0).await;
         world.join("n2", "zone-2", 1).await;
-        store_member(&world, 1).await;
+        world.store_member(1).await;
         let first = world.node("n1");
         let has_others = |shard: usize| first.parts.store.groups()[shard].peers().len() > 1;
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert!(!has_others(1));
 
-        let begin = LayoutChange::Begin { role: role(1) };
-        commit(&world, AnyChange::Layout(begin)).await;
+        let begin = LayoutChange::Begin { role: role(1, 1) };
+        world.change_layout(begin).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert!(has_others(0) && !has_others(1) && world.voters_are(1));
     });
@@ -172,14 +131,14 @@ fn new_node_gets_no_shard_before_the_first_layout() {
 fn outdated_roster_costs_no_voter() {
     World::run(1, 1, |world| async move {
         world.create_cluster(2).await;
-        store_member(&world, 0).await;
-        store_member(&world, 1).await;
+        world.store_member(0).await;
+        world.store_member(1).await;
         for change in [
-            LayoutChange::Begin { role: role(1) },
-            LayoutChange::Stage(LayoutEdit::Assign(role(2))),
+            LayoutChange::Begin { role: role(1, 1) },
+            LayoutChange::Stage(LayoutEdit::Assign(role(2, 1))),
             LayoutChange::Stage(LayoutEdit::Copies(2)),
         ] {
-            commit(&world, AnyChange::Layout(change)).await;
+            world.change_layout(change).await;
         }
         let service = world.node("n1").parts.service.clone();
         let shown = request::Layout::unpack(service.block_layout.report().await.unwrap());

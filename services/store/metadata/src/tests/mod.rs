@@ -28,6 +28,7 @@ mod many_buckets;
 mod quotas;
 mod read_leases;
 mod recovery;
+mod registry;
 mod releases;
 mod rights;
 mod self_service;

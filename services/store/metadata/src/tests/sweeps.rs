@@ -1,7 +1,8 @@
 //! Barriers between sweeps and writes, where several nodes lead shards.
 
+use super::registry::role;
 use super::*;
-use metadata_state::AnyChange;
+use metadata_state::{AnyChange, LayoutChange};
 use protocol::block::Epoch;
 
 fn witnessed_put(bucket: BucketId, key: &str, blocks: &[BlockRef], witness: &[Epoch]) -> AnyChange {
@@ -129,23 +130,9 @@ fn store_without_a_placement_is_swept_only_while_its_node_is_standalone() {
     World::run(34, 2, |world| async move {
         world.create_cluster(1).await;
         assert!(!is_postponed(&world, "n1").await);
-        let role = protocol::metadata::Role {
-            key: key_of("n1"),
-            zone: "zone-1".into(),
-            capacity_bytes: 1 << 30,
-        };
-        let begin = AnyChange::Layout(metadata_state::LayoutChange::Begin { role });
-        let proposer = world.node("n1").parts.service.proposer.clone();
-        let Roster { cluster, nodes, .. } = world.roster.borrow().clone().unwrap();
-        let (version, node) = (100, nodes[0].clone());
-        let found = AnyChange::Cluster(metadata_state::ClusterChange::Found {
-            cluster,
-            version,
-            node,
-        });
-        for change in [found, begin] {
-            proposer.propose(proposer.registry(), change).await.unwrap();
-        }
+        world.store_member(0).await;
+        let begin = LayoutChange::Begin { role: role(1, 1) };
+        world.change_layout(begin).await;
         assert!(is_postponed(&world, "n1").await);
     });
     World::run(34, 2, |world| async move {

@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 struct World {
     rng: TestRng,
     shard: u16,
-    copies: Option<usize>,
+    copies: usize,
     nodes: Vec<Node>,
     /// The nodes that run and are connected.
     up: BTreeSet<u64>,
@@ -35,7 +35,7 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut rng = TestRng(seed);
         let shard = u16::try_from(rng.roll(8)).unwrap();
-        let copies = [None, Some(1), Some(2), Some(3), Some(5)][rng.roll(5) as usize];
+        let copies = [1, 2, 3, 5][rng.roll(4) as usize];
         let founder = Node {
             raft_id: 1,
             zone: "zone-0".into(),
@@ -164,10 +164,7 @@ impl World {
         let available_zones: BTreeSet<&str> = eligible_voters(&self.nodes)
             .map(|node| node.zone.as_str())
             .collect();
-        let copies = self
-            .copies
-            .unwrap_or_else(|| copies_by_default(&self.nodes));
-        if available_zones.len() >= copies {
+        if available_zones.len() >= self.copies {
             assert_eq!(distinct.len(), zones.len(), "{voters:?} in {zones:?}");
         }
     }
@@ -256,12 +253,9 @@ impl World {
         if eligible.is_empty() {
             return;
         }
-        let copies = self
-            .copies
-            .unwrap_or_else(|| copies_by_default(&self.nodes));
         assert_eq!(
             self.voters.len(),
-            copies.min(eligible.len()),
+            self.copies.min(eligible.len()),
             "{:?}",
             self.nodes
         );
@@ -345,7 +339,7 @@ fn step_with(shard: u16, nodes: &[Node], members: &Members, fitness: &Fitness) -
         shard,
         leader: 1,
         nodes,
-        copies: None,
+        copies: 3,
         members,
         fitness,
         avoided_leaders: &BTreeSet::new(),
@@ -456,18 +450,17 @@ fn nodes_with_capacity_get_registry_and_leaders_are_spread() {
 #[test]
 fn there_are_as_many_voters_as_copies_if_nodes_suffice() {
     let mut nodes = [1, 2, 3, 4, 5].map(|raft_id| node(raft_id, &format!("z{raft_id}")));
-    let check = |nodes: &[Node], copies: Option<usize>, expected: usize| {
-        assert_eq!(wanted_count(nodes, copies), expected, "{copies:?}");
+    let check = |nodes: &[Node], copies: usize, expected: usize| {
+        assert_eq!(wanted_count(nodes, copies), expected, "{copies}");
     };
     for copies in [1, 2, 3, 5] {
-        check(&nodes, Some(copies), copies);
+        check(&nodes, copies, copies);
     }
-    check(&nodes, None, 3);
-    check(&nodes[..2], Some(3), 2);
-    check(&[], Some(3), 1);
+    check(&nodes[..2], 3, 2);
+    check(&[], 3, 1);
     nodes[0].may_vote = false;
     nodes[1].has_capacity = false;
-    check(&nodes, Some(5), 3);
+    check(&nodes, 5, 3);
 }
 
 #[test]
@@ -497,7 +490,7 @@ fn leadership_step(leader: u64, calls: [u64; 3], is_demand_known: bool) -> Optio
         shard: 0,
         leader,
         nodes: &CLUSTER.0,
-        copies: Some(3),
+        copies: 3,
         members: &CLUSTER.1,
         fitness: &Fitness::default(),
         avoided_leaders: &BTreeSet::new(),
