@@ -202,6 +202,8 @@ pub struct MockNode {
     pub alone: Cell<bool>,
     /// The cluster health that metadata reports; `None` means a two-node cluster.
     pub health: RefCell<Option<Health>>,
+    /// Takes the place of `health` in the next safety report only.
+    pub next_health: Cell<Option<Health>>,
     /// The other nodes that membership knows.
     pub others: RefCell<Vec<Member>>,
     /// Every change that metadata received.
@@ -496,7 +498,7 @@ impl MockNode {
                 )))
             }
             Operation::Safety => {
-                let health = self.health.borrow().clone();
+                let health = self.next_health.take().or(self.health.borrow().clone());
                 let health = health.unwrap_or_else(|| self::health(&[2, 3]));
                 Ok(Reply::CodedSafety(Box::new(health.into())))
             }

@@ -116,7 +116,7 @@ impl Membership {
                 is_in_volume_reserve,
             };
         };
-        match settled_safety(console).await {
+        match settled_safety(console, &node.members).await {
             Ok(safety) => match exclusion::from_other_nodes(&own.key, &safety) {
                 Some(exclusion) => Self::Excluded(exclusion),
                 None => Self::Cluster(Box::new(safety)),
@@ -469,18 +469,27 @@ fn damaged_objects(damage: &Damage) -> Value {
     objects.collect()
 }
 
-/// Like [`read_safety`]. If all nodes respond, but a shard is missing its leader or a voter, or a
-/// block-store is late, the state is read again a moment later. Leadership may just be moving, and
-/// the store may just be busy.
-async fn settled_safety(console: &ReadOnlyConsole) -> Result<Safety, CommandError> {
+/// Like [`read_safety`]. If a shard is missing its leader or a voter, or a block-store or a node is
+/// late, the state is read again a moment later. Leadership may just be moving, and the process may
+/// just be busy. A node that gossip misses, too, is not waited for.
+async fn settled_safety(
+    console: &ReadOnlyConsole,
+    members: &[Member],
+) -> Result<Safety, CommandError> {
     let first = read_safety(console).await?;
     let mut shards = first.health.shards.iter();
     let all_shards_healthy =
         shards.all(|one| one.leader.is_some() && one.current.len() >= one.voters.len());
-    let mut nodes = first.health.nodes.iter();
+    let nodes = first.health.nodes.iter();
     let mut reports = nodes.clone().filter_map(|node| node.said.as_ref());
-    let is_settled = all_shards_healthy && reports.all(|report| report.usage.is_ok());
-    if is_settled || nodes.any(|node| node.silent.is_some()) {
+    let mut silent = nodes.filter(|node| node.silent.is_some()).peekable();
+    let is_settled =
+        all_shards_healthy && silent.peek().is_none() && reports.all(|one| one.usage.is_ok());
+    let is_alive = |node: &NodeReport| {
+        let mut members = members.iter();
+        members.any(|one| one.key == node.key && one.state == MemberState::Alive)
+    };
+    if is_settled || !silent.all(is_alive) {
         return Ok(first);
     }
     tokio::time::sleep(HANDOVER_DELAY).await;

@@ -112,23 +112,28 @@ fn status_of_a_cluster_begins_with_risk_and_advice() {
 }
 
 #[test]
-fn status_reports_a_block_store_only_if_it_is_late_twice() {
+fn status_reports_a_live_node_only_if_it_is_late_twice() {
     run(async {
         let mock = MockNode::new();
         let console = console(&mock);
         add_two_nodes(&mock);
         let healthy = cluster(&["lille", "nantes", "brest"]);
-        let mut late = healthy.clone();
-        late.nodes[1].said.as_mut().unwrap().usage = Err("no answer".into());
-        mock.health.replace(Some(late));
-        let finding = "n2 answers, but its block-store does not";
-        assert!(text(&console, &["status"]).await.contains(finding));
-        let recover = async {
-            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-            mock.health.replace(Some(healthy));
-        };
-        let ((), shown) = tokio::join!(recover, text(&console, &["status"]));
-        assert!(!shown.contains(finding), "{shown}");
+        let [mut late_store, mut late_node, mut gone] = [(); 3].map(|()| healthy.clone());
+        late_store.nodes[1].said.as_mut().unwrap().usage = Err("no answer".into());
+        late_node.nodes[1].silent = Some("no answer".into());
+        gone.nodes[2].silent = Some("no answer".into());
+        for (late, finding, is_read_again) in [
+            (late_store, "n2 answers, but its block-store does not", true),
+            (late_node, "n2 in zone nantes does not answer", true),
+            (gone, "n3 in zone brest does not answer", false),
+        ] {
+            mock.health.replace(Some(late.clone()));
+            assert!(text(&console, &["status"]).await.contains(finding));
+            mock.health.replace(Some(healthy.clone()));
+            mock.next_health.set(Some(late));
+            let shown = text(&console, &["status"]).await;
+            assert_eq!(shown.contains(finding), !is_read_again, "{shown}");
+        }
     });
 }
 
