@@ -48,7 +48,7 @@ pub(crate) fn open(file: Option<OwnedFd>) {
 /// Records samples forever.
 pub(crate) async fn record(console: Rc<Console>) {
     let Some(history) = HISTORY.get() else { return };
-    let started_ms = runtime::unix_ms();
+    let recorded_until_ms = recorded_until_ms(history, runtime::unix_ms());
     let (mut last, mut has_failed) = (BTreeMap::new(), false);
     loop {
         let mut added = Sums::default();
@@ -57,7 +57,7 @@ pub(crate) async fn record(console: Rc<Console>) {
             let before = match last.insert(service, (counts.since_ms, now)) {
                 Some((since_ms, before)) if since_ms == counts.since_ms => before,
                 // These requests were already counted before the `console` service restarted.
-                None if counts.since_ms < started_ms => now,
+                None if counts.since_ms < recorded_until_ms => now,
                 _ => Sums::default(),
             };
             let increase = combine(now, before, u64::saturating_sub);
@@ -72,6 +72,13 @@ pub(crate) async fn record(console: Rc<Console>) {
         has_failed = written.is_err();
         sleep(SAMPLE_INTERVAL).await;
     }
+}
+
+/// The latest time at which an earlier process may have taken a sample; 0 if none did recently.
+fn recorded_until_ms(history: &History, now_ms: u64) -> u64 {
+    let [(period, step_ms), ..] = PERIODS;
+    let last = steps(history, period, now_ms).and_then(|mut steps| steps.pop());
+    last.map_or(0, |step| now_ms.min(step.at_ms + step_ms))
 }
 
 fn sums_of(counts: &Counts) -> Sums {
@@ -160,6 +167,15 @@ pub(crate) fn show(period: &str) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counters_of_a_service_that_started_after_the_last_sample_are_new() {
+        let history = History::new(Some(tempfile::tempfile().unwrap().into()));
+        assert_eq!(recorded_until_ms(&history, 100_000), 0);
+        add(&history, 100_000, Sums::default(), None).unwrap();
+        assert_eq!(recorded_until_ms(&history, 110_000), 110_000);
+        assert_eq!(recorded_until_ms(&history, 500_000), 120_000);
+    }
 
     #[test]
     fn each_period_sums_only_its_own_window() {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// How long a service may take to report its counters.
 pub(crate) const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
-/// A log line is timestamped when it reaches init, at most this much later.
-const LOG_DELAY_MS: u64 = 250;
+/// A log line is timestamped when it reaches init. On a busy node, that can be this much later.
+const LOG_DELAY_MS: u64 = 3_000;
 
 fn services() -> &'static [&'static str] {
     match crate::publish::has_sites() {
