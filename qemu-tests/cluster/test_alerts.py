@@ -96,6 +96,10 @@ def accepts_webhook(home, bucket):
     return True
 
 
+def has_refused_clear_text(cluster):
+    return any("webhook plain: mail relay: it does not offer STARTTLS" in home.log() for home in cluster)
+
+
 def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, mail, relays, discord, report):
     """The node returns after a blackout, so no process remembers the first alert."""
     phone, _ = hooks
@@ -111,6 +115,7 @@ def test_loss_and_return_of_a_node_each_raise_one_alert(cluster, hooks, mail, re
     assert not alert["safe"] and alert["over"] == []
 
     wait_until(lambda: mail.mails and relays["starttls"].mails and discord.alerts, ALERT_TIMEOUT, "all are alerted")
+    wait_until(lambda: has_refused_clear_text(cluster), ALERT_TIMEOUT, "the last sender has tried")
     time.sleep(3)  # A sender records an alert after the receiver's response.
     for number in (0, 2):
         cluster[number].kill_tree()
@@ -143,7 +148,7 @@ def test_mail_uses_starttls_and_never_clear_text(cluster, relays):
     starttls, plain = relays.values()
     wait_until(lambda: starttls.mails, ALERT_TIMEOUT, "the alert is mailed")
     assert "n1 in zone z1 does not answer" in starttls.mails[0][2].get_content()
-    assert any("webhook plain: mail relay: it does not offer STARTTLS" in home.log() for home in cluster)
+    assert has_refused_clear_text(cluster)
     assert (plain.logins, plain.mails) == (0, [])
 
 

@@ -77,9 +77,13 @@ def test_status_shows_the_effect_of_a_lost_node():
     with Cluster.of(3) as cluster:
         for number in range(6):
             cluster[number % 3].put(f"before/{number}", bytes_of(100_000, number))
+
+        def is_alive_and_healthy(home):
+            status = is_healthy(home)
+            return status and states(status) == {"n0": "alive", "n1": "alive", "n2": "alive"} and status
+
         for home in cluster:
-            status = wait_until(lambda: is_healthy(home), RECOVERY_TIMEOUT, "three nodes are safe")
-            assert states(status) == {"n0": "alive", "n1": "alive", "n2": "alive"}
+            status = wait_until(lambda: is_alive_and_healthy(home), RECOVERY_TIMEOUT, "three nodes are alive and safe")
             assert status["copies"] == 3 and len(status["shards"]) == SHARDS
             assert all(sorted(shard["voters"]) == ["n0", "n1", "n2"] for shard in status["shards"])
             assert all(node["behind"] == 0 and node["links"] in ("kernel TLS", "relay") for node in status["nodes"])

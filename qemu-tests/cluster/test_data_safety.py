@@ -173,7 +173,9 @@ def test_single_node_reports_damaged_and_missing_objects():
     with Home.start() as home:
         home.put("missing", bytes_of(300_000, 1))
         [path] = home.blocks().values()
+        home.stop()  # The references are checked once, shortly after a start.
         path.unlink()
+        home.run()
         bodies = {"large\n": bytes_of(5 * MIB, 2), "packed": bytes_of(20_000, 3)}
         for key, body in {**bodies, "intact": bytes_of(20_000, 4)}.items():
             home.put(key, body)
@@ -198,9 +200,10 @@ def test_single_node_reports_damaged_and_missing_objects():
             assert damaged_objects(home.run_json("status")) == expected, "a late block-store hides no damage"
         home.put("packed", bytes_of(20_000, 5))
         home.s3.delete_object(Bucket="home", Key="missing")
-        assert damaged_objects(home.run_json("status")) == ["home/large\n"]
+        # A status whose check is late repeats the last result.
+        wait_until(lambda: damaged_objects(home.run_json("status")) == ["home/large\n"], 5, "two objects are dropped")
         home.s3.delete_object(Bucket="home", Key="large\n")
-        assert "findings" not in home.run_json("status")
+        wait_until(lambda: "findings" not in home.run_json("status"), 5, "the last object is dropped")
 
 
 def test_node_refuses_an_unmounted_or_foreign_disk():

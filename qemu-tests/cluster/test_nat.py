@@ -146,7 +146,8 @@ def test_relay_is_replaced_and_new_addresses_are_found(internet):
             lambda: nantes.run_json("members")[2]["address"] == "9.9.0.108:3901", TIMEOUT, "the new address is used"
         )
 
-        relay = paths(brest)["nantes"].removeprefix("relayed by ")
+        path = wait_until(lambda: paths(brest).get("nantes"), TIMEOUT, "the IPv6 home reaches the IPv4 home")
+        relay = path.removeprefix("relayed by ")
         lost, other = (lille, paris) if relay == "lille" else (paris, lille)
         lost.kill_tree()
         wait_for_paths(brest, **{other.name: "direct", "nantes": f"relayed by {other.name}"})

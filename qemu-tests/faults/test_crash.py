@@ -48,8 +48,11 @@ def kill(home, name):
         start = time.monotonic()
         home.run()
     else:
+        # The services end with these two daemons, but can respond for another moment.
+        frontend = name in ("bus", "orchestrator") and home.services().get("s3-frontend", {}).get("pid")
         with suppress(ProcessLookupError):  # The process was already restarting, which is fine.
             home.kill(name)
+            wait_until(lambda: not (frontend and is_alive(frontend)), 10, "the services have exited")
     home.wait_until_serving(60)
     return time.monotonic() - start
 

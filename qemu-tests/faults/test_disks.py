@@ -41,6 +41,14 @@ def refusal(home, *args):
     return result.stderr
 
 
+def assert_removal_is_refused(home, disk, reason):
+    """A busy node may not know the reason at once."""
+    def text():
+        return refusal(home, "remove", disk.path)
+
+    wait_until(lambda: reason in text(), 30, text)
+
+
 def fill(home, prefix, count):
     bodies = {f"{prefix}/{number}": bytes_of(100_000, f"{prefix}{number}") for number in range(count)}
     for key, body in bodies.items():
@@ -133,7 +141,7 @@ def test_single_node_names_the_objects_of_a_dead_disk(disks):
         wait_until(lambda: named() == set(lost), TIMEOUT, "status names the lost objects")
         assert f"Disk {first.path} is missing: it is not mounted" in str(home.run_json("findings"))
         assert 'trousseau_disks_failed{of="block-store"} 1' in home.trousseau("metrics", "--prometheus").stdout
-        assert "home/lost/0" in refusal(home, "remove", first.path)
+        assert_removal_is_refused(home, first, "home/lost/0")
         with refused("InternalError"):
             home.get("lost/0")
         kept |= fill(home, "later", 2)
@@ -142,7 +150,7 @@ def test_single_node_names_the_objects_of_a_dead_disk(disks):
         first.mount()
         wait_for_state(home, first, "active")
         assert_readable(home, lost | kept)
-        assert not named()
+        wait_until(lambda: not named(), TIMEOUT, "status names no object")
 
 
 def test_hung_disk_is_named_and_returns_by_itself(disks):
@@ -183,7 +191,7 @@ def test_cluster_refills_a_dead_disk(disks, trigger):
         if trigger == "reads":
             assert_readable(home, bodies)
         wait_until(lambda: second.blocks() == set(other.blocks()), 2 * TIMEOUT, "the other disk has all blocks")
-        assert "other nodes send its blocks again" in refusal(home, "remove", first.path)
+        assert_removal_is_refused(home, first, "other nodes send its blocks again")
         home.run_json("disk", "remove", first.path, "--accept-loss")
         assert_readable(home, bodies)
 

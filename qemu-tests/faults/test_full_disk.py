@@ -27,20 +27,21 @@ def home_on_a_small_disk(request):
 def put_until_refused(home, prefix, size, limit):
     """Puts objects from eight threads until one is refused; returns the acknowledged keys and the
     error responses."""
-    stored, refusals = [], []
+    stored, refusals, numbers = [], [], iter(range(limit))
 
-    def put(number):
-        if refusals:
-            return
-        key = f"{prefix}/{number}"
-        try:
-            home.s3.put_object(Bucket="home", Key=key, Body=bytes_of(size, number))
-            stored.append((key, number))
-        except ClientError as error:
-            refusals.append(error.response)
+    def put_next_ones():
+        while not refusals and (number := next(numbers, None)) is not None:
+            key = f"{prefix}/{number}"
+            try:
+                home.s3.put_object(Bucket="home", Key=key, Body=bytes_of(size, number))
+                stored.append((key, number))
+            except ClientError as error:
+                refusals.append(error.response)
 
+    # Returns right after the refusal, before a sweep can free the blocks of refused uploads.
     with ThreadPoolExecutor(8) as threads:
-        list(threads.map(put, range(limit)))
+        for thread in [threads.submit(put_next_ones) for _ in range(8)]:
+            thread.result()
     return stored, refusals
 
 

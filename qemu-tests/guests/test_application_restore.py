@@ -152,7 +152,8 @@ def test_damaged_backup_starts_nothing_unless_accepted(node, monday, tmp_path):
     assert "Input/output error" in run(node, "! cat /srv/large >/dev/null")
     (finding,) = wait_until(lambda: findings_of(node, "volume-damaged"), 60, "status reports the damage")
     assert finding["parameters"]["application"] == "wiki" and finding["parameters"]["object"] not in keys(node, "data/")
-    assert "object data/" in finding["what"] and finding in node.run_json("alerts", "show")["findings"]
+    assert "object data/" in finding["what"]
+    wait_until(lambda: finding in node.run_json("alerts", "show")["findings"], 60, "the damage raises an alert")
     node.run_json("app", "restore", "wiki", "--from", usb, "--yes", "--watch", 0)
     assert not findings_of(node, "volume-damaged")
 

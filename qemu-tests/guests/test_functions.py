@@ -167,8 +167,8 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
     assert "in use for something else" in home.trousseau("function", "allow", "club").stderr
     s3.delete_bucket(Bucket="functions-club")
     assert "`trousseau function allow club`" in owner("deploy", "api", probe)
-    home.run_json("function", "allow", "club", "--seconds", 2)
-    assert "--seconds 2 are allowed" in owner("deploy", "api", probe, "--seconds", "3")
+    home.run_json("function", "allow", "club", "--seconds", 30)
+    assert "--seconds 30 are allowed" in owner("deploy", "api", probe, "--seconds", "31")
     assert f":{home.web_port}/api" in owner("deploy", "api", probe)
     call(home, "api", "log", b"for the owner", bucket="club")
     wait_until(lambda: "for the owner" in owner("logs", "api"), 30, "the owner reads the log")
@@ -178,6 +178,7 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
     for number, content in enumerate([b"no program"] + [probe.read_bytes()] * 40):
         s3.put_object(Bucket="functions-club", Key=f"programs/f{number}", Body=content, Metadata=metadata)
         assert call(home, f"f{number}", bucket="club") == ("hello" if number else 502)
+    home.run_json("function", "allow", "club", "--seconds", 2)
     assert call(home, "f1", "loop", bucket="club") == 504
     home.run_json("function", "deny", "club")
     wait_until(lambda: call(home, "api", bucket="club") == 404, 10, "no function starts")

@@ -41,11 +41,13 @@ def starts(node):
 
 def test_idle_server_has_no_process_and_any_client_starts_it(node, tmp_path):
     install(node, "caller", image(tmp_path / "caller.tar", "httpd -f -p 81"), "--port", 81, "--use", "nap")
+    # Unlike a connection, `exec` does not wait for the port.
+    once_listening = "until busybox wget -qO- http://127.0.0.1:8080/starts; do busybox sleep 0.1; done"
     for client in [
         lambda: get(node.listener, "starts"),
         lambda: str(node.visit("nap.localhost", "/starts")[2], "ascii"),
         lambda: node.trousseau("exec", "caller", "--", "busybox", "wget", "-qO-", "http://nap:8080/starts").stdout,
-        lambda: node.trousseau("exec", "nap", "--", "busybox", "cat", "/srv/starts").stdout,
+        lambda: node.trousseau("exec", "nap", "--", "busybox", "sh", "-c", once_listening).stdout,
     ]:
         wait_until_idle(node)
         before = starts(node)

@@ -145,6 +145,7 @@ def test_folder_is_read_only_and_rights_are_revoked_at_runtime(own_home):
     assert "No such file" in get(f"127.0.0.1:{port}", "seen")
     pid = home.pid("box")
     with socket.create_connection(("127.0.0.1", port), timeout=30) as idle:
+        get(f"127.0.0.1:{port}", "seen")  # So the earlier connection has been accepted.
         home.run_json("withdraw", "box", "--listen")
         assert idle.recv(1) == b"" and home.pid("box") == pid
     with pytest.raises(OSError, match="refused"):

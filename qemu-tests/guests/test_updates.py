@@ -54,7 +54,7 @@ def test_update_with_a_dying_back_end_is_rolled_back(node, tmp_path):
     assert row_of(node, "shop")["version"] == 1
 
     exits_once = "mkdir /srv/once && sleep 2 && exit 1; until test -e /srv/fail; do sleep 0.2; done; exit 1"
-    deploy(exits_once, "--watch", 4)
+    deploy(exits_once, "--watch", 8)
     assert (row_of(node, "shop")["state"], crash_loops(node)) == ("ready", [])
     (node.data / "server:shop:2/volumes/data/fail").touch()
     wait_until(lambda: crash_loops(node) == ["shop"], 30, node.log)

@@ -3,7 +3,6 @@
 import os
 import re
 import socket
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -65,7 +64,7 @@ def test_application_is_reached_from_every_node_and_keeps_its_data(cluster, tmp_
     assert first.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
     assert third.trousseau("exec", "notes", "--", "busybox", "cat", "/srv/notes").stdout.strip() == expected
     assert "app restart notes" in refusal(third, "restart", "notes")
-    assert subprocess.run(["grep", "-rq", "secret-of-n", *(home.data for home in cluster)]).returncode == 1
+    assert [home.files_with(b"secret-of-n") for home in cluster] == [[], [], []]
 
     with protected(second, "notes"):
         for home in cluster:

@@ -464,6 +464,14 @@ class Home(Store):
         """Name → file of each block on this node's disk."""
         return {path.name: path for path in (self.data / "blocks/files").glob("*/*")}
 
+    def files_with(self, *patterns):
+        """The files in the data directory, and the log, that contain one of these byte strings."""
+        search = ["grep", "-rlaFf", "-", self.directory]
+        result = subprocess.run(search, input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"})
+        # Files that a running node deletes during the search are not an error.
+        assert all(b"No such file" in line for line in result.stderr.splitlines()), result.stderr
+        return result.stdout.splitlines()
+
     def pending_copies(self):
         """The names of the blocks that this node still has to send to others."""
         return {marker.name for marker in (self.data / "blocks/owed").iterdir()}

@@ -147,7 +147,7 @@ def test_minio_bucket_keeps_versions_locks_and_settings(node, minio):
 def test_interrupted_import_continues_and_keeps_local_changes(node, minio):
     old, bucket = minio.s3, {"Bucket": "slow"}
     old.create_bucket(**bucket)
-    large = put_in_parts(old, "slow", "large", [bytes_of(PART_MIN), bytes_of(PART_MIN), b"end"])
+    large = put_in_parts(old, "slow", "large", [bytes_of(PART_MIN), bytes_of(4 * PART_MIN), b"end"])
     for key in ["mine", "deleted-here", "deleted-there"]:
         old.put_object(**bucket, Key=key, Body=b"old")
     node.put("mine", b"here before", bucket="slow")

@@ -7,7 +7,7 @@ import pytest
 
 from console import console_options, scrape
 from guests import HTTPD, image, install
-from home import Home, wait_until
+from home import Home, wait_until, wait_until_passes
 
 READ_ONLY = {
     "init:status", "orchestrator:status", "app-spawner:status", "membership:members", "metadata:monitor",
@@ -34,10 +34,14 @@ def test_monitor_and_notifier_have_no_path_to_init(home):
 
 def test_scrape_starts_it_and_status_does_not_need_it(home):
     assert home.run_json("status")["ready"] and state(home) == "idle"
-    status, text = scrape(home, home.ready)[:2]
-    assert status == 200 and state(home) == "ready"
-    for metric in "connections", "disk_free_bytes", "drive_problems", "shard_leader", "leased_reads_total":
-        assert f"\ntrousseau_{metric}{{" in text
+    assert scrape(home, home.ready)[0] == 200 and state(home) == "ready"
+
+    def assert_complete():
+        text = scrape(home, home.ready)[1]
+        for metric in "connections", "disk_free_bytes", "drive_problems", "shard_leader", "leased_reads_total":
+            assert f"\ntrousseau_{metric}{{" in text
+
+    wait_until_passes(assert_complete)
     assert not home.alarms()
     pid = home.pid("_monitor")
     os.kill(pid, signal.SIGSTOP)

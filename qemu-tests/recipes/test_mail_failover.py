@@ -150,18 +150,8 @@ def check_mailbox_encryption(home, count, ben):
         client.shutdown()
 
 
-def files_with(home, *patterns):
-    """The files in a node's data directory, and its log, that contain one of these patterns."""
-    result = subprocess.run(
-        ["grep", "-rlaFf", "-", home.directory], input=b"\n".join(patterns), capture_output=True, env={"LC_ALL": "C"}
-    )
-    # Files that a running node deletes during the search are not an error.
-    assert all(b"No such file" in line for line in result.stderr.splitlines()), result.stderr
-    return result.stdout.splitlines()
-
-
 def check_disks(homes):
-    assert [files_with(home, TEXT, NOISE) for home in homes] == [[], [], []]
+    assert [home.files_with(TEXT, NOISE) for home in homes] == [[], [], []]
 
 
 def check_search_finds_unencrypted_mail(homes):
@@ -171,7 +161,7 @@ def check_search_finds_unencrypted_mail(homes):
     compressed = subprocess.run(["zstd"], input=new_body("control", large=True), capture_output=True, check=True)
     homes[0].put("compressed", compressed.stdout)
     for home, pattern in itertools.product(homes, (TEXT, NOISE)):
-        wait_until(lambda: files_with(home, pattern), 60, f"{home.name} has the control in clear text")
+        wait_until(lambda: home.files_with(pattern), 60, f"{home.name} has the control in clear text")
 
 
 @pytest.mark.long

@@ -42,7 +42,7 @@ def test_no_change_of_a_node_starts_an_unconfined_process(tmp_path):
             old = home.pid("init")
             replace_program(home)
             home.run_json("upgrade")
-            wait_until(lambda: home.processes(10).get("init", old) != old, 60, "the node is back")
+            wait_until(lambda: home.processes(60).get("init", old) != old, 60, "the node is back")
             home.wait_until_serving()
         assert [role for role, is_filtered in seen if not is_filtered] == []
         roles = {role for role, _ in seen}

@@ -60,7 +60,7 @@ def test_overview_of_a_lone_node_asks_for_a_backup(home, run):
 
     def complete_overview():
         overview = run("overview")
-        assert overview["stored"] and len(overview["findings"]) == 2, overview
+        assert overview["stored"] and len(overview["findings"]) == 2 and not overview["incomplete"], overview
         return overview
 
     overview = wait_until_passes(complete_overview)

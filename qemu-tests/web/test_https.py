@@ -471,7 +471,7 @@ def test_certificate_of_another_ca_is_renewed():
     with node_with_authority() as (home, staging, outside):
         host = f"s3.{DOMAIN}"
         home.run()
-        wait_until(lambda: listed(home).get(host, {}).get("valid_until"), 60, home.log)
+        wait_until(lambda: f"{host} is valid until" in home.log(), 60, home.log)
         home.stop()
         with Authority(outside, home.http_port, home.https_port, mac_keys={"home": MAC_KEY}) as production:
             configure_account(home, "me")
