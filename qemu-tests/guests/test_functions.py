@@ -180,6 +180,7 @@ def test_owner_deploys_within_the_grant_using_only_a_key(home, probe, tmp_path):
         assert call(home, f"f{number}", bucket="club") == ("hello" if number else 502)
     home.run_json("function", "allow", "club", "--seconds", 2)
     assert call(home, "f1", "loop", bucket="club") == 504
+    wait_until(lambda: "timed out after 2 s" in owner("logs", "f1"), 30, "the bucket's limit applies")
     home.run_json("function", "deny", "club")
     wait_until(lambda: call(home, "api", bucket="club") == 404, 10, "no function starts")
     assert not [

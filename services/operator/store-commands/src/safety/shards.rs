@@ -143,6 +143,10 @@ impl<'a> Assessor<'a> {
 
     /// Reports shards with too few or too many voters, because a membership change is in progress.
     fn missing_voters(&mut self) {
+        // The layout determines the wanted number.
+        if self.health.layout.is_none() {
+            return;
+        }
         let shards = &self.health.shards;
         let unfinished = |one: &&ShardReport| one.voters.len() != usize::from(one.wanted);
         let unfinished: Vec<&ShardReport> = shards.iter().filter(unfinished).collect();

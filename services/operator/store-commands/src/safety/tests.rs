@@ -399,7 +399,7 @@ fn unknown_facts_are_reported_as_unknown() {
         .find(|one| one.message.contains(counting));
     assert_eq!(counting_finding.unwrap().level, Level::Unknown);
     let mut health = cluster(&["lille", "nantes", "brest"]);
-    health.layout = None;
+    (health.layout, health.shards[0].wanted) = (None, 1);
     check(
         &health,
         Level::Degraded,
